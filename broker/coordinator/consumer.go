@@ -52,7 +52,12 @@ func (c *Coordinator) ConsumerGroupHeartbeat(from Client, req *kmsg.ConsumerGrou
 	}
 	beat := beatOf(from, req)
 	c.on(req.Group, func(s *shard) {
-		e, err := s.consumerGroup(req.Group, req.MemberEpoch == 0)
+		joins := req.MemberEpoch == 0
+		if e := s.get(req.Group); joins && e != nil && e.consumer == nil && e.Writing() {
+			e.joining = append(e.joining, func() { c.ConsumerGroupHeartbeat(from, req, done) })
+			return
+		}
+		e, err := s.consumerGroup(req.Group, joins)
 		if err != nil {
 			refuse(err.Code, err.Message)
 			return
@@ -150,8 +155,6 @@ func (s *shard) consumerGroup(name string, join bool) (*entry, *group.Refusal) {
 		return e, nil
 	case !join:
 		return nil, absent
-	case e != nil && e.Writing():
-		return nil, &group.Refusal{Code: group.LoadInProgress, Message: "the group is in the middle of a rebalance"}
 	}
 	e = s.getOrCreate(name)
 	consumer, err := e.ToConsumer(s.c.now(), s.c.consumerSettings(name))

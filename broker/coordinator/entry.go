@@ -21,6 +21,7 @@ type entry struct {
 	gathering bool // requests that waited are worked off
 	waiting   []task
 	replies   []func(group.Code) // to requests whose changes are not written yet
+	joining   []func()           // heartbeats that would change the protocol while Group's record is being written: they are asked again after it
 }
 
 // task is a request for a group.

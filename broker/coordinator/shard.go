@@ -109,6 +109,10 @@ func (s *shard) persist(e *entry, p group.Persist) {
 			code = unknownServerError
 		}
 		s.settle(e, e.Persisted(s.c.now(), p.Ticket, code))
+		for _, again := range e.joining {
+			again()
+		}
+		e.joining = nil
 	}
 	key, err := group.AppendKey(nil, group.Key{Kind: group.MetadataKey, Group: e.ID()})
 	if err == nil {
