@@ -40,6 +40,7 @@ thread = threading.Thread(target=run)
 thread.start()
 consumer = KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id="python-group", auto_offset_reset="earliest",
                          auto_commit_interval_ms=200, session_timeout_ms=10000, heartbeat_interval_ms=500)
+consumer.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/testing.md
 seen = set()
 deadline = time.time() + 90
 while len(seen) < n and time.time() < deadline and not failed:

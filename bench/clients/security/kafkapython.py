@@ -52,7 +52,10 @@ def produce(l, topic, value, **more):
 
 
 def consumer(l, topic, group):
-    return KafkaConsumer(topic, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed", **config(l))
+    c = KafkaConsumer(topic, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed", **config(l))
+    if topic == "of-" + l.who:
+        c.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/testing.md
+    return c
 
 
 def consume(l, topic, group, until):
