@@ -98,6 +98,14 @@ func (c *cursor) varlong() (int64, error) {
 // varint reads a zigzag varint of 32 bits. More bytes than five are refused, as Kafka does (ByteUtils.readVarint): no client reads them.
 func (c *cursor) varint() (int64, error) {
 	from := c.pos
+	if b := c.b[from:]; len(b) > 1 && b[0]&b[1] < 0x80 { // nearly all have one byte or two
+		u := int64(b[0])
+		if c.pos++; u >= 0x80 {
+			u = u&0x7f | int64(b[1])<<7
+			c.pos++
+		}
+		return u>>1 ^ -(u & 1), nil
+	}
 	v, err := c.varlong()
 	if err == nil && (c.pos-from > binary.MaxVarintLen32 || v != int64(int32(v))) {
 		return 0, fail(BadRecord, c.at(from), "a varint of %d bytes for a number of 32 bits", c.pos-from)
