@@ -18,6 +18,7 @@ import (
 type Handles struct {
 	FS
 	limit int
+	syncs Syncs
 
 	mu   sync.Mutex
 	ring []*handle // those with a descriptor; a clock hand goes round
@@ -46,6 +47,15 @@ func (p *Handles) OpenFile(name string, flag int) (File, error) {
 		return nil, err
 	}
 	return h, nil
+}
+
+// SyncFS implements FS. Who syncs learns of a failure that another one was told of.
+func (p *Handles) SyncFS(name string) error {
+	return p.syncs.Do(func() error { return p.FS.SyncFS(name) })
+}
+
+func (p *Handles) openToSend(name string, off, length int64) *os.File {
+	return OpenToSend(p.FS, name, off, length)
 }
 
 // handle is a file of Handles.
@@ -187,7 +197,7 @@ func (h *handle) Sync() error {
 		return err
 	})
 	if err == nil && h.blind.Swap(false) {
-		if err = h.pool.FS.SyncFS(filepath.Dir(h.name)); err != nil {
+		if err = h.pool.SyncFS(filepath.Dir(h.name)); err != nil {
 			h.blind.Store(true)
 		}
 	}

@@ -140,20 +140,27 @@ func TestHandlesSync(t *testing.T) {
 	if err := faulty.SyncDir("."); err != nil {
 		t.Fatal(err)
 	}
-	faulty.Inject(Fault{Op: OpSyncFS})
-	if err := a.Sync(); err == nil {
-		t.Fatal("the file system's error is not told")
-	}
-	if err := a.Sync(); err != nil || faulty.Count(OpSyncFS) != 2 {
+	if err := a.Sync(); err != nil || faulty.Count(OpSyncFS) != 1 {
 		t.Fatalf("%v, %d syncs of the file system", err, faulty.Count(OpSyncFS))
 	}
-	if err := a.Sync(); err != nil || faulty.Count(OpSyncFS) != 2 {
+	if err := a.Sync(); err != nil || faulty.Count(OpSyncFS) != 1 {
 		t.Fatalf("once is enough: %v, %d syncs of the file system", err, faulty.Count(OpSyncFS))
 	}
 	after := mem.CrashClone(rand.New(rand.NewPCG(1, 1)))
 	got, err := ReadFile(after, "a", 100)
 	if err != nil || string(got) != "keptalso" {
 		t.Fatalf("%q, %v", got, err)
+	}
+	for _, f := range []File{a, b} {
+		_, err := f.WriteAt([]byte("lost"), 8)
+		must(t, err)
+	}
+	faulty.Inject(Fault{Op: OpSyncFS})
+	if err := a.Sync(); err == nil {
+		t.Fatal("the file system's error is not told")
+	}
+	if a.Sync() == nil || p.SyncFS(".") == nil {
+		t.Fatal("a sync is believed after one that failed")
 	}
 	if err := errors.Join(a.Close(), b.Close()); err != nil {
 		t.Fatal(err)

@@ -60,6 +60,23 @@ func (f *osFile) Start(off, length int64) {
 	_ = control(f.f, func(fd int) error { return unix.SyncFileRange(fd, off, length, unix.SYNC_FILE_RANGE_WRITE) })
 }
 
+// readAheadStep is what Linux reads ahead for one call with its default settings.
+const readAheadStep = 128 << 10
+
+func (osFS) openToSend(name string, off, length int64) *os.File {
+	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil
+	}
+	// Only where the cache lacks its end, as asking costs a look at every page; then as much again, for the reader's next request.
+	if _, err := unix.Preadv2(fd, [][]byte{{0}}, off+length-1, unix.RWF_NOWAIT); err != nil {
+		for at := off; at < off+2*length; at += readAheadStep {
+			_ = unix.Fadvise(fd, at, readAheadStep, unix.FADV_WILLNEED)
+		}
+	}
+	return os.NewFile(uintptr(fd), name)
+}
+
 func fdatasync(f *os.File) error { return control(f, unix.Fdatasync) }
 
 func syncDir(name string) error {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"strings"
 	"syscall"
 )
@@ -78,6 +79,19 @@ func Start(f File, off, length int64) {
 	if s, ok := f.(Starter); ok {
 		s.Start(off, length)
 	}
+}
+
+// sender is an FS whose files the system can send to a socket.
+type sender interface {
+	openToSend(name string, off, length int64) *os.File
+}
+
+// OpenToSend opens a file for sendfile(2), and has a range of it read ahead. It returns nil where that cannot be done, for whatever reason.
+func OpenToSend(fsys FS, name string, off, length int64) *os.File {
+	if s, ok := fsys.(sender); ok {
+		return s.openToSend(name, off, length)
+	}
+	return nil
 }
 
 // File is an open file. Methods may be called from several goroutines.
