@@ -68,7 +68,7 @@ func draw(seed uint64) setup {
 func (s setup) environment(fsys vfs.FS) *partition.Env {
 	env := &partition.Env{Now: now, Pool: partition.NewPool(s.tailLimit)}
 	if s.placing {
-		env.Placer = partition.NewPlacer(partition.PlacerOptions{FS: fsys, Dir: filepath.Join(root, datadir.TopicsDir), Append: 1, Behind: 1, Run: 1})
+		env.Placer = partition.NewPlacer(partition.PlacerOptions{FS: fsys, Dir: filepath.Join(root, datadir.TopicsDir), Append: 1, Behind: 1})
 	}
 	return env
 }

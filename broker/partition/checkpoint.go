@@ -59,7 +59,7 @@ func (l *Log) Checkpoint(idle wal.LSN) (st State, ok bool, err error) {
 		return l.unchanged()
 	}
 	l.dropBelow(st.LogStart)
-	if err := l.sums.write(); err != nil {
+	if err := l.writeDerived(); err != nil {
 		st, ok, _ := l.unchanged()
 		return st, ok, fmt.Errorf("checkpoint %s: %w", l.name, err)
 	}
@@ -75,6 +75,19 @@ func (l *Log) Checkpoint(idle wal.LSN) (st State, ok bool, err error) {
 	l.listed = len(l.removed)
 	l.last, l.lastSynced, l.confirmed, l.unsettled = st, synced, false, false
 	return st, true, nil
+}
+
+// writeDerived writes what follows from the batches of the files and is in memory only: index entries and sums. io is held.
+func (l *Log) writeDerived() error {
+	l.mu.Lock()
+	active, dirty := l.segs[len(l.segs)-1], l.dirty
+	l.mu.Unlock()
+	if dirty {
+		if err := active.WriteIndexes(); err != nil {
+			return err
+		}
+	}
+	return l.sums.write()
 }
 
 // openAgain journals Opened once more if the journal had refused it: a partition that nobody writes to must not hold the journal. mu is held.

@@ -75,6 +75,7 @@ type Log struct {
 
 	producedRecords, producedBytes uint64 // of clients, acknowledged
 	fetchedRecords, fetchedBytes   atomic.Uint64
+	unsendable                     atomic.Bool // see SendFailed
 
 	abortedBase    int64           // segment whose .txnindex was written last; under io, as the next
 	abortedSize    int64           // bytes of it that are right, -1 unknown

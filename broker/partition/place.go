@@ -52,7 +52,7 @@ func (l *Log) submit(frames []wal.Frame, t *ticket) {
 	frames = slices.Clone(frames)
 	frames[len(frames)-1].Later = false // nobody commits it but the Placer
 	l.staged = append(l.staged, &staged{frames: frames, ticket: t, size: size})
-	if !p.stage(l, size, len(l.staged) == l.taken+1) {
+	if !p.stage(l, len(l.staged) == l.taken+1) {
 		l.unstage()
 	}
 }
@@ -137,12 +137,13 @@ func (l *Log) writeBehind(appends []*staged) *stretch {
 	if left != 0 { // some of them are not behind each other
 		return nil
 	}
-	at := r.pos
-	for _, p := range parts {
-		if err := active.Place(p.data, at); err != nil {
-			return nil // the flusher meets the same, and says so
-		}
+	at, chunks := r.pos, make([][]byte, len(parts))
+	for i, p := range parts {
+		chunks[i] = p.data
 		at += int64(len(p.data))
+	}
+	if err := active.Place(chunks, r.pos); err != nil {
+		return nil // the flusher meets the same, and says so
 	}
 	r.bytes = at - r.pos
 	if rest := at % blockSize; rest > 0 {

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -8,7 +9,7 @@ import (
 	"chronik.dev/chronik/broker/vfs"
 )
 
-// Placer writes large batches once. While the journal is busy with those that came first, the next ones wait; when enough have gathered, they are written to
+// Placer writes large batches once. While the journal is busy with those that came first, the next ones wait; round by round, they are written to
 // where they belong in their partitions' files, all are synced together, and the journal gets Placed frames that only name them. Small appends do not wait for
 // that, unless they follow a large one of the same partition.
 //
@@ -20,19 +21,19 @@ type Placer struct {
 	total   atomic.Int64 // bytes placed
 	settled atomic.Int64 // of them, those that the last checkpoint includes
 
+	syncs  vfs.Syncs // of rounds and checkpoints
+	marked bool      // UnsyncedFile is there; guarded by syncs
+
 	mu      sync.Mutex
 	cond    sync.Cond
 	logs    []*Log // that have appends waiting
-	waiting int    // bytes of these
 	journal int    // bytes of large appends that the journal has and has not synced
-	flying  int    // rounds that are being synced
-	syncs   int    // the same, and checkpoints
-	marked  bool   // UnsyncedFile is there
+	working bool   // a round is under way
 	allowed bool   // the checkpoint says that the journal may hold Placed frames
 	wanted  bool   // the next one is to say so
 	closed  bool
 
-	landedAt time.Time // when the last round was synced
+	landedAt time.Time // when the last round was synced that had much to write
 }
 
 // busyFor is how long after a round large appends are taken for more of the same: the first of them do not go to the journal, too.
@@ -44,20 +45,12 @@ type PlacerOptions struct {
 	Dir    string      // the topics/ directory
 	Append int         // bytes from which an append is large; default 12 KiB
 	Behind int         // bytes of large appends that the journal takes before the next ones wait; default 1 MiB
-	Run    int         // bytes of one partition that are worth a place in a sync; default 30 KiB
 	Fail   func(error) // a sync failed: the process must not go on
 }
 
 // NewPlacer starts a placer. Close stops it, before the journal is closed.
 func NewPlacer(o PlacerOptions) *Placer {
-	for _, d := range []struct {
-		value *int
-		or    int
-	}{{&o.Append, 12 << 10}, {&o.Behind, 1 << 20}, {&o.Run, 30 << 10}} {
-		if *d.value == 0 {
-			*d.value = d.or
-		}
-	}
+	o.Append, o.Behind = cmp.Or(o.Append, 12<<10), cmp.Or(o.Behind, 1<<20)
 	p := &Placer{o: o, done: make(chan struct{})}
 	p.cond.L = &p.mu
 	go p.run()
@@ -86,7 +79,7 @@ func (p *Placer) takes(size int) (wait bool, large int) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.closed && (p.waiting > 0 || p.flying > 0 || p.journal >= p.o.Behind || time.Since(p.landedAt) < busyFor) {
+	if !p.closed && (len(p.logs) > 0 || p.working || p.journal >= p.o.Behind || time.Since(p.landedAt) < busyFor) {
 		return true, 0
 	}
 	p.journal += size
@@ -94,7 +87,7 @@ func (p *Placer) takes(size int) (wait bool, large int) {
 }
 
 // stage notes that a log has one more append waiting; false: it is closed, and nothing will come of it.
-func (p *Placer) stage(l *Log, size int, first bool) bool {
+func (p *Placer) stage(l *Log, first bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -102,9 +95,8 @@ func (p *Placer) stage(l *Log, size int, first bool) bool {
 	}
 	if first {
 		p.logs = append(p.logs, l)
+		p.cond.Broadcast()
 	}
-	p.waiting += size
-	p.cond.Broadcast()
 	return true
 }
 
@@ -127,105 +119,79 @@ func (p *Placer) landed(size int) {
 func (p *Placer) run() {
 	defer close(p.done)
 	for {
-		logs, size, last := p.next()
-		if last {
+		logs, may := p.next()
+		if len(logs) == 0 {
 			return
 		}
-		if half := len(logs) / 2; size >= 2*p.o.Behind { // so that the disk has something to do while the rest is written
-			p.round(logs[:half])
-			logs = logs[half:]
-		}
-		p.round(logs)
+		p.round(logs, may)
 	}
 }
 
-// next waits until it is time for a round. The second one may begin while the first is being synced, if it is worth a sync of its own.
-func (p *Placer) next() (logs []*Log, size int, last bool) {
+// next waits until it is time for a round, and says whether it may place anything. No logs: the placer is closed.
+func (p *Placer) next() (logs []*Log, may bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	due := func() bool {
-		return len(p.logs) > 0 && p.journal == 0 && (p.flying == 0 || p.flying == 1 && p.waiting >= p.o.Run*len(p.logs))
-	}
-	for !due() && !(p.closed && (len(p.logs) > 0 || p.flying == 0)) {
+	p.working = false
+	for !p.closed && (len(p.logs) == 0 || p.journal > 0) {
 		p.cond.Wait()
 	}
-	logs, size, p.logs, p.waiting = p.logs, p.waiting, nil, 0
-	return logs, size, p.closed && len(logs) == 0
+	logs, p.logs = p.logs, nil
+	p.working = len(logs) > 0
+	p.wanted = p.wanted || p.working
+	return logs, p.allowed && !p.closed
 }
 
-// round writes what waits, or hands it to the journal.
-func (p *Placer) round(logs []*Log) {
-	p.mu.Lock()
-	may := p.allowed && !p.closed
-	p.wanted = true
-	p.mu.Unlock()
+// round writes and syncs what waits, or hands it to the journal.
+func (p *Placer) round(logs []*Log, may bool) {
 	var runs []*stretch
 	for _, l := range logs {
-		if r := l.gather(p.o.Run, may); r != nil {
+		if r := l.gather(p.o.Append, may); r != nil {
 			runs = append(runs, r)
 		}
 	}
 	if len(runs) == 0 {
 		return
 	}
-	p.mu.Lock()
-	p.flying++
-	p.mu.Unlock()
-	err := p.begin()
-	go func() {
-		if err == nil {
-			err = p.o.FS.SyncFS(p.o.Dir)
-		}
+	if err := p.syncs.Do(p.syncRound); err != nil {
 		for _, r := range runs {
-			if err != nil {
-				r.log.Stop(err)
-				continue
-			}
-			r.log.placed(r)
-			p.total.Add(r.bytes)
+			r.log.Stop(err)
 		}
-		p.mu.Lock()
-		p.flying--
-		p.syncs--
-		p.landedAt = time.Now()
-		p.cond.Broadcast()
-		p.mu.Unlock()
-		if err != nil && p.o.Fail != nil {
+		if p.o.Fail != nil {
 			p.o.Fail(err)
 		}
-	}()
+		return
+	}
+	bytes := int64(0)
+	for _, r := range runs {
+		r.log.placed(r)
+		bytes += r.bytes
+	}
+	p.total.Add(bytes)
+	if bytes >= int64(p.o.Behind/8) { // a trickle goes back to the journal, which answers after one sync
+		p.mu.Lock()
+		p.landedAt = time.Now()
+		p.mu.Unlock()
+	}
 }
 
-// begin counts a sync, and sees to it that a start knows if it fails.
-func (p *Placer) begin() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.syncs++
-	if p.marked {
-		return nil
+// syncRound makes what a round wrote durable. UnsyncedFile stays until the next checkpoint.
+func (p *Placer) syncRound() error {
+	if !p.marked {
+		err := MarkUnsynced(p.o.FS, p.o.Dir)
+		if err != nil && !vfs.NoRoom(err) { // what was placed needs no more room than it has
+			return err
+		}
+		p.marked = err == nil
 	}
-	err := MarkUnsynced(p.o.FS, p.o.Dir)
-	if vfs.NoRoom(err) {
-		err = nil // what was placed needs no more room than it has
-	}
-	p.marked = err == nil
-	return err
+	return p.o.FS.SyncFS(p.o.Dir)
 }
 
-// sync is Sync, which leaves the mark where another sync may still fail.
+// sync is Sync for a checkpoint, between two rounds.
 func (p *Placer) sync() error {
-	if err := p.begin(); err != nil {
-		return err
-	}
-	err := p.o.FS.SyncFS(p.o.Dir)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.syncs--
-	if err != nil || p.syncs > 0 {
-		return err
-	}
-	p.marked = false
-	return removeIfThere(p.o.FS, unsynced(p.o.Dir))
+	return p.syncs.Do(func() error {
+		p.marked = false
+		return Sync(p.o.FS, p.o.Dir)
+	})
 }
 
 // checkpointed says that a checkpoint was made: whether it allows Placed frames after it, and how many placed bytes it includes.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/finding"
+	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/wal"
 )
@@ -19,7 +20,7 @@ func placing(t *testing.T) (*rig, *Log, Config) {
 		t.Fatal(err)
 	}
 	r.connect(&fakeJournal{})
-	r.env.Placer = NewPlacer(PlacerOptions{FS: r.fs, Dir: r.env.Dir, Append: 1000, Behind: 1, Run: 1})
+	r.env.Placer = NewPlacer(PlacerOptions{FS: r.fs, Dir: r.env.Dir, Append: 1000, Behind: 1})
 	t.Cleanup(r.env.Placer.Close)
 	r.env.Placer.Resume(&Checkpoint{Placing: true})
 	cfg := DefaultConfig()
@@ -140,7 +141,7 @@ func TestPlacedSyncFails(t *testing.T) {
 	r, l, _ := placing(t)
 	failed := make(chan error, 1)
 	disk := vfs.NewFaulty(r.fs)
-	r.env.Placer = NewPlacer(PlacerOptions{FS: disk, Dir: r.env.Dir, Append: 1000, Behind: 1, Run: 1, Fail: func(err error) { failed <- err }})
+	r.env.Placer = NewPlacer(PlacerOptions{FS: disk, Dir: r.env.Dir, Append: 1000, Behind: 1, Fail: func(err error) { failed <- err }})
 	defer r.env.Placer.Close()
 	r.env.Placer.Resume(&Checkpoint{Placing: true})
 	disk.Inject(vfs.Fault{Op: vfs.OpSyncFS, Err: errDisk})
@@ -160,6 +161,10 @@ func TestPlacedSyncFails(t *testing.T) {
 	r.journal.sync(-1, nil)
 	if err := <-done; !errors.Is(err, ErrStopped) {
 		t.Fatalf("answered with %v", err)
+	}
+	disk.Clear()
+	if err := r.env.Placer.sync(); !errors.Is(err, errDisk) {
+		t.Fatalf("a checkpoint's sync after it: %v", err)
 	}
 	if there, err := Unsynced(r.fs, r.env.Dir); !there || err != nil {
 		t.Fatal("no warning for the next start", err)
@@ -191,5 +196,17 @@ func TestPlacedRoll(t *testing.T) {
 	again, _ := r.reopen(State{}, cfg)
 	if got := values(t, again); !slices.Equal(got, want) || len(got) != 3 {
 		t.Fatalf("%d records came back of %d", len(got), len(want))
+	}
+}
+
+// TestPlacedIndexes: a checkpoint writes the index entries that placed batches left in memory.
+func TestPlacedIndexes(t *testing.T) {
+	r, l, _ := placing(t)
+	r.settle(r.behind(l, large("a"), large("b")), 3)
+	if _, ok, err := l.Checkpoint(0); !ok || err != nil {
+		t.Fatal(ok, err)
+	}
+	if index, err := r.fs.Bytes(l.path(segment.Index.Name(0))); err != nil || len(index) != 2*segment.IndexEntrySize {
+		t.Fatalf("an index of %d bytes, %v", len(index), err)
 	}
 }

@@ -196,16 +196,25 @@ func (l *Log) readFiles(r ReadRequest) (out []byte, next int64, err error) {
 }
 
 // setEpochs gives batches of the files the leader epochs that the log knows: no CRC covers those in their headers.
-func setEpochs(raw []byte, epochs []EpochEntry) {
+func setEpochs(raw []byte, epochs epochWalk) {
 	_ = batch.Each(raw, func(h batch.Header, one []byte) error {
-		for len(epochs) > 1 && epochs[1].Start <= h.LastOffset() {
-			epochs = epochs[1:]
-		}
-		if len(epochs) > 0 && epochs[0].Start <= h.LastOffset() {
-			batch.SetLeaderEpoch(one, epochs[0].Epoch)
-		}
+		batch.SetLeaderEpoch(one, epochs.of(&h))
 		return nil
 	})
+}
+
+// epochWalk is a log's leader epochs, for batches that are asked about in order.
+type epochWalk []EpochEntry
+
+// of returns the leader epoch of a batch: its own, if the log knows none there.
+func (w *epochWalk) of(h *batch.Header) int32 {
+	for len(*w) > 1 && (*w)[1].Start <= h.LastOffset() {
+		*w = (*w)[1:]
+	}
+	if len(*w) > 0 && (*w)[0].Start <= h.LastOffset() {
+		return (*w)[0].Epoch
+	}
+	return h.LeaderEpoch
 }
 
 // bounds are what the log knows of the offsets in one of its segments, at a moment.

@@ -9,7 +9,6 @@ import (
 
 	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/finding"
-	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/wal"
 )
@@ -129,7 +128,7 @@ func (c *cursor) adopt(raw []byte) error {
 	if c.seg != nil {
 		err = c.seg.Take(raw)
 	}
-	c.r.sums.add(segment.Log, c.base(), c.pos, raw)
+	c.r.sums.addBatches(c.base(), c.pos, raw)
 	c.pos += int64(len(raw))
 	return c.failed(err)
 }

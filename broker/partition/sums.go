@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/finding"
 	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/vfs"
@@ -30,17 +31,48 @@ func newSums(fsys vfs.FS, dir string) sums {
 // add takes bytes written to a file at from; a small file is added whole. Consecutive pieces share an entry of at most SumSpan bytes.
 func (s *sums) add(k segment.Kind, base, from int64, data []byte) {
 	for len(data) > 0 {
-		n := len(s.pending) - 1
-		if n < 0 || s.pending[n].Kind != k || s.pending[n].Base != base || s.pending[n].To != from || from-s.pending[n].From >= segment.SumSpan {
-			s.pending = append(s.pending, segment.Sum{Kind: k, Base: base, From: from, To: from})
-			n = len(s.pending) - 1
-		}
-		e := &s.pending[n]
+		e := s.entry(k, base, from, 1)
 		piece := data[:min(int64(len(data)), segment.SumSpan-(e.To-e.From))]
 		e.CRC = crc32.Update(e.CRC, castagnoli, piece)
 		e.To += int64(len(piece))
 		from += int64(len(piece))
 		data = data[len(piece):]
+	}
+}
+
+// entry returns the entry that goes on at from, with room for at least so many bytes.
+func (s *sums) entry(k segment.Kind, base, from, room int64) *segment.Sum {
+	if n := len(s.pending); n > 0 {
+		if e := &s.pending[n-1]; e.Kind == k && e.Base == base && e.To == from && from+room-e.From <= segment.SumSpan {
+			return e
+		}
+	}
+	s.pending = append(s.pending, segment.Sum{Kind: k, Base: base, From: from, To: from})
+	return &s.pending[len(s.pending)-1]
+}
+
+// summedFrom is the size from which a batch's own CRC is cheaper than reading it. An entry ends up to so many bytes early rather than inside such a batch.
+const summedFrom = 8 << 10
+
+// addBatches is add for whole batches of a .log whose CRCs were checked: of a large one only what does not go into its last entry is read.
+func (s *sums) addBatches(base, from int64, data []byte) {
+	for len(data) > 0 {
+		h, err := batch.Parse(data)
+		if err != nil || h.Size() < summedFrom || h.Size() > len(data) {
+			s.add(segment.Log, base, from, data)
+			return
+		}
+		rest, sum := data[:h.Size()], batch.Sum(data[:h.Size()])
+		for data = data[h.Size():]; len(rest) > 0; {
+			e := s.entry(segment.Log, base, from, summedFrom)
+			n, piece := min(int64(len(rest)), segment.SumSpan-(e.To-e.From)), sum
+			if left := int64(len(rest)) - n; left > 0 {
+				piece = crc32.Checksum(rest[:n], castagnoli)
+				sum = batch.Join(piece, sum, left)
+			}
+			from, rest = from+n, rest[n:]
+			e.CRC, e.To = batch.Join(e.CRC, piece, n), from
+		}
 	}
 }
 

@@ -1,8 +1,10 @@
 package partition
 
 import (
+	"hash/crc32"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -77,4 +79,27 @@ func TestSumsFollowCuts(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestSumsOfBatches: sums that are joined from batches' own CRCs are those of the bytes, and leave none out.
+func TestSumsOfBatches(t *testing.T) {
+	var s sums
+	var file []byte
+	for _, sizes := range [][]int{{9000, 50_000, 16_000}, {65_400}, {300_000, 10, 20_000}, {33_000, 33_000, 33_000}} {
+		from := len(file)
+		for _, size := range sizes {
+			file = append(file, produce(1, strings.Repeat("abc", size/3), -1, -1, -1, 1)...)
+		}
+		s.addBatches(0, int64(from), file[from:])
+	}
+	at := int64(0)
+	for _, e := range s.pending {
+		if e.From != at || e.To-e.From > segment.SumSpan || e.CRC != crc32.Checksum(file[e.From:e.To], castagnoli) {
+			t.Fatalf("%+v behind byte %d", e, at)
+		}
+		at = e.To
+	}
+	if at != int64(len(file)) {
+		t.Fatalf("%d bytes of %d are covered", at, len(file))
+	}
 }

@@ -94,6 +94,14 @@ func (s *Segment) lastEntry(ix *indexer) (int64, error) {
 
 // prepare makes the segment ready for a write: state loaded, and the index files holding exactly the entries that the batches imply.
 func (s *Segment) prepare() error {
+	if err := s.unseal(); err != nil {
+		return err
+	}
+	return s.WriteIndexes()
+}
+
+// unseal loads the state as it is without what Seal added, and opens the files.
+func (s *Segment) unseal() error {
 	s.mu.Lock()
 	if s.sealed {
 		s.loaded, s.sealed = false, false
@@ -102,10 +110,20 @@ func (s *Segment) prepare() error {
 	if err := s.load(); err != nil {
 		return err
 	}
+	return s.openAll()
+}
+
+// WriteIndexes writes the index entries that are in memory only.
+func (s *Segment) WriteIndexes() error {
+	s.mu.RLock()
+	ix, loaded := s.ix, s.loaded
+	s.mu.RUnlock()
+	if !loaded || len(ix.index)+len(ix.times) == 0 {
+		return nil
+	}
 	if err := s.openAll(); err != nil {
 		return err
 	}
-	ix := s.ix
 	if err := s.writeEntries(&ix); err != nil {
 		return err
 	}

@@ -190,33 +190,7 @@ func (s *Segment) Full() (bool, error) {
 
 // Append writes a chunk of whole batches, with their offsets, at Size. On an error nothing has changed and the call may be repeated.
 // The index entries go to their files first: entries that point behind the size are no harm, batches without entries would be.
-func (s *Segment) Append(chunk []byte) error { return s.append(chunk, true) }
-
-// Take is Append for a chunk that the file already holds at Size.
-func (s *Segment) Take(chunk []byte) error { return s.append(chunk, false) }
-
-// Place writes a chunk behind Size, where Take counts it in later. Until then it is no part of the segment.
-func (s *Segment) Place(chunk []byte, pos int64) error {
-	f, err := s.logFile()
-	if err == nil {
-		_, err = f.WriteAt(chunk, pos)
-	}
-	if err == nil {
-		vfs.Start(f, pos, int64(len(chunk)))
-	}
-	return err
-}
-
-// ReadAt reads what the .log file holds, whether it is part of the segment or not.
-func (s *Segment) ReadAt(b []byte, pos int64) error {
-	f, err := s.logFile()
-	if err == nil {
-		_, err = f.ReadAt(b, pos)
-	}
-	return err
-}
-
-func (s *Segment) append(chunk []byte, write bool) error {
+func (s *Segment) Append(chunk []byte) error {
 	if err := s.prepare(); err != nil {
 		return err
 	}
@@ -227,16 +201,19 @@ func (s *Segment) append(chunk []byte, write bool) error {
 	if err := s.writeEntries(&ix); err != nil {
 		return err
 	}
-	if write {
-		if _, err := s.log.WriteAt(chunk, s.size); err != nil {
-			return err
-		}
+	if _, err := s.log.WriteAt(chunk, s.size); err != nil {
+		return err
 	}
+	s.grow(ix, next, len(chunk))
+	return nil
+}
+
+// grow counts so many bytes of batches in.
+func (s *Segment) grow(ix indexer, next int64, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ix, s.next = ix, next
-	s.size += int64(len(chunk))
-	return nil
+	s.size += int64(bytes)
 }
 
 // Adopt counts a chunk of whole batches as appended if the file already holds exactly these bytes at Size; else it changes nothing and
@@ -255,10 +232,7 @@ func (s *Segment) Adopt(chunk []byte) (same bool, differs int64, err error) {
 	if err := s.writeEntries(&ix); err != nil {
 		return false, 0, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.ix, s.next = ix, next
-	s.size += int64(len(chunk))
+	s.grow(ix, next, len(chunk))
 	return true, int64(len(chunk)), nil
 }
 
@@ -291,7 +265,6 @@ func Compare(f io.ReaderAt, off int64, want []byte) (int64, error) {
 // extend works out the index entries of a chunk that follows the last batch.
 func (s *Segment) extend(chunk []byte) (ix indexer, next int64, err error) {
 	ix, next = s.ix, s.next
-	ix.index, ix.times = nil, nil
 	pos := s.size
 	err = batch.Each(chunk, func(h batch.Header, raw []byte) error {
 		if h.BaseOffset < next || h.LastOffsetDelta < 0 || h.LastOffset()-s.base > math.MaxInt32 {
@@ -306,7 +279,7 @@ func (s *Segment) extend(chunk []byte) (ix indexer, next int64, err error) {
 	return ix, next, err
 }
 
-// writeEntries writes the entries that ix gained over the segment's own.
+// writeEntries writes the entries of ix that the files lack.
 func (s *Segment) writeEntries(ix *indexer) error {
 	if len(ix.index) > 0 {
 		if _, err := s.index.WriteAt(ix.index, (ix.entries-int64(len(ix.index))/IndexEntrySize)*IndexEntrySize); err != nil {
