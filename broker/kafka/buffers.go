@@ -8,7 +8,7 @@ import (
 // Frames up to maxPooled are read into recycled buffers; a buffer is of the next power of two.
 const (
 	minPooledBits = 10
-	maxPooledBits = 20
+	maxPooledBits = 22
 	maxPooled     = 1 << maxPooledBits
 )
 

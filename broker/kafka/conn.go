@@ -23,7 +23,7 @@ import (
 const (
 	readBuffer = 16 << 10
 	smallFrame = 64 << 10 // up to here a frame does not count against queued.max.request.bytes: the read buffer bounds the sender
-	firstChunk = 1 << 20  // of a larger frame no more is allocated before bytes of it arrived
+	firstChunk = 1 << 20  // of a larger frame no more is allocated before bytes of it arrived, unless the one before was as large
 )
 
 // conn is one connection: read runs the requests, write (writer.go) answers them.
@@ -42,6 +42,7 @@ type conn struct {
 	cancel   context.CancelFunc
 	br       *bufio.Reader
 	held     int64               // of the server's memory for requests, by the request that is read or worked on
+	lastBody int64               // bytes of the last frame that body read
 	renew    time.Time           // when the idle deadline of reading is set anew
 	produce  kmsg.ProduceRequest // reused by the reader from request to request
 	clientID atomic.Pointer[string]
@@ -265,7 +266,7 @@ func (c *conn) body(n int64) (buf *[]byte, held int64, err error) {
 			err = fmt.Errorf("a frame of %d bytes broke off: %w", n, err)
 		}
 	}()
-	have, first := int64(0), int64(firstChunk)
+	have, first := int64(0), min(max(firstChunk, 2*c.lastBody), maxPooled)
 	if c.stranger() {
 		first = strangerBuffer
 	}
@@ -296,6 +297,7 @@ func (c *conn) body(n int64) (buf *[]byte, held int64, err error) {
 		}
 		have = to
 	}
+	c.lastBody = n
 	return buf, held, nil
 }
 

@@ -1,9 +1,7 @@
 package kafka
 
 import (
-	"context"
-	"encoding/binary"
-	"errors"
+	"os"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -11,7 +9,6 @@ import (
 
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/acl"
-	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/segment"
@@ -36,7 +33,7 @@ type fetched struct {
 	divergedEpoch int32
 	divergedEnd   int64
 	leader        leaderHint
-	records       [][]byte
+	records       []piece
 	bytes         int
 	count         int // of records in them
 	last          int // bytes of the last batch read
@@ -67,19 +64,8 @@ type fetcher struct {
 	waited    time.Duration
 	began     time.Duration // on the server's clock, for a client with a quota of requests
 	pooled    []*[]byte     // memory of the records, until they are written
+	files     []*os.File    // of the records that were not read
 	held      int64         // bytes of all memory that alloc made
-}
-
-// alloc makes memory for records.
-func (w *fetcher) alloc(n int) []byte {
-	if n > maxPooled {
-		w.held += int64(n)
-		return make([]byte, n)
-	}
-	b := getFrame(n)
-	w.held += int64(cap(*b))
-	w.pooled = append(w.pooled, b)
-	return *b
 }
 
 // fetch queues a Fetch for the writer.
@@ -121,13 +107,7 @@ func (f *fetchCall) respond(ca *call, out *output) (written func()) {
 		id = w.fc.session.id
 	}
 	w.encode(ca, f.req, code, id, send, out)
-	return func() {
-		c.s.fetches.adjust(-w.reserved)
-		c.s.scarce.adjust(-w.scarce)
-		for _, b := range w.pooled {
-			putFrame(b)
-		}
-	}
+	return w.release
 }
 
 // collect reads until there is enough, the time is over, or something must be told.
@@ -324,72 +304,6 @@ func (w *fetcher) fail(p *fetchPart, r *fetched, code int16) {
 	}
 }
 
-// more reads on in one partition and says whether to go on. The first records of a response may exceed every limit, so that a batch that
-// is larger than the client's buffers does not stop it for ever (KIP-74).
-func (w *fetcher) more(p *fetchPart, r *fetched) bool {
-	if r.next >= r.upTo {
-		return false
-	}
-	room := min(int(p.maxBytes)-r.bytes, w.maxBytes-w.total)
-	first := w.total == 0
-	if w.full || room <= 0 && !first || room < r.last { // or hardly another batch fits: not worth a read
-		return false
-	}
-	want, alloc := int64(max(room, batch.HeaderSize)), w.alloc
-	if !w.c.s.fetches.try(want) {
-		if !first {
-			return false
-		}
-		room = min(room, scarceRead)
-		if want, alloc = int64(max(room, batch.HeaderSize)), nil; !w.takeScarce(want) {
-			return false
-		}
-	}
-	before := w.held
-	data, err := r.log.Read(partition.ReadRequest{Offset: r.next, UpTo: r.upTo, MaxBytes: max(room, 0), AtLeastOne: first, Alloc: alloc})
-	if alloc == nil {
-		w.c.s.scarce.adjust(int64(len(data)) - want)
-		w.scarce += int64(len(data))
-		w.full = true
-	} else {
-		w.c.s.fetches.adjust(w.held - before - want)
-		w.reserved += w.held - before
-	}
-	switch {
-	case err == nil && len(data) == 0:
-		return false
-	case err != nil && r.bytes > 0: // what was read before stays true; the error comes again with the next fetch
-		w.urgent = true
-		return false
-	case errors.Is(err, partition.ErrOffsetOutOfRange):
-		w.fail(p, r, kerr.OffsetOutOfRange.Code)
-		return false
-	case err != nil:
-		w.fail(p, r, code(err))
-		return false
-	}
-	r.records = append(r.records, data)
-	r.bytes += len(data)
-	w.total += len(data)
-	end, count, last := endOf(data)
-	r.next, r.count, r.last = max(end, r.next+1), r.count+count, last
-	return true
-}
-
-// scarceRead is how much a fetch may read when the memory for fetched records is spent.
-const scarceRead = 64 << 10
-
-// takeScarce waits for a small piece of memory, not beyond the fetch's time or a second. Who reads slowly must not keep records from everyone.
-func (w *fetcher) takeScarce(n int64) bool {
-	patience := time.Now().Add(time.Second)
-	if w.due.After(patience) {
-		patience = w.due
-	}
-	ctx, cancel := context.WithDeadline(w.c.ctx, patience)
-	defer cancel()
-	return w.c.s.scarce.take(ctx, n, 0) == nil
-}
-
 // count adds what is sent to the counters of its partitions.
 func (w *fetcher) count() {
 	for i := range w.results {
@@ -397,18 +311,4 @@ func (w *fetcher) count() {
 			r.log.CountFetched(r.count, r.bytes)
 		}
 	}
-}
-
-// endOf returns the offset behind the last batch of a run of whole batches, how many records they hold, and the last one's size.
-func endOf(data []byte) (end int64, count, last int) {
-	for len(data) >= batch.HeaderSize {
-		end = int64(binary.BigEndian.Uint64(data)) + int64(int32(binary.BigEndian.Uint32(data[23:]))) + 1
-		count += int(int32(binary.BigEndian.Uint32(data[57:])))
-		size := 12 + int64(int32(binary.BigEndian.Uint32(data[8:])))
-		if size < batch.HeaderSize || size > int64(len(data)) {
-			break
-		}
-		data, last = data[size:], int(size)
-	}
-	return end, count, last
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// encode adds the response frame. Records go to the socket from the memory that they were read into.
+// encode adds the response frame. Records go to the socket from the memory that they were read into, or from their files.
 func (w *fetcher) encode(ca *call, req *kmsg.FetchRequest, code int16, sessionID int32, send []int, out *output) {
-	var pieces output
+	places, size := make([]int, 0, len(send)), 0 // where in e.b each partition's records belong, and the bytes of all
 	version := ca.version
 	e := encoder{b: ca.appendHeader(make([]byte, 4, 128+64*len(send))), flexible: ca.api.flexible(version)}
 	e.int32(ca.throttled())
@@ -30,10 +30,7 @@ func (w *fetcher) encode(ca *call, req *kmsg.FetchRequest, code int16, sessionID
 		for _, i := range run {
 			r := &w.results[i]
 			w.encodePartition(&e, version, w.fc.reads[i].index, r)
-			for _, data := range r.records {
-				e.b = pieces.hand(e.b)
-				pieces.add(data)
-			}
+			places, size = append(places, len(e.b)), size+r.bytes
 			if version >= 12 && r.leader.id >= 0 {
 				hints = append(hints, r.leader)
 			}
@@ -46,16 +43,16 @@ func (w *fetcher) encode(ca *call, req *kmsg.FetchRequest, code int16, sessionID
 	} else {
 		e.noTags()
 	}
-	pieces.add(e.b)
-	pieces.cut()
-	size := 0
-	for _, b := range pieces.bufs {
-		size += len(b)
+	binary.BigEndian.PutUint32(e.b, uint32(len(e.b)+size-4))
+	done := 0
+	for n, i := range send {
+		for _, p := range w.results[i].records {
+			out.add(e.b[done:places[n]])
+			done = places[n]
+			p.addTo(out)
+		}
 	}
-	binary.BigEndian.PutUint32(pieces.bufs[0], uint32(size-4))
-	for _, b := range pieces.bufs {
-		out.add(b)
-	}
+	out.add(e.b[done:])
 }
 
 // byTopic groups partitions of the same topic that follow each other.

@@ -76,6 +76,7 @@ type Server struct {
 	requests budget // frames above smallFrame
 	fetches  budget // records of fetch responses
 	scarce   budget // and of those that found nothing left of it: little each
+	sending  budget // files that are open for fetch responses
 	sessions *sessions
 	refusals refusals
 	quotas   quotas
@@ -114,6 +115,7 @@ func New(b *broker.Broker, o Options) *Server {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.requests.limit = max(b.Config().QueuedMaxRequestBytes(), 0)
 	s.fetches.limit, s.scarce.limit = o.FetchMemory, o.FetchMemory/4
+	s.sending.limit = int64(min(max(o.Descriptors/64, 1), 1024))
 	s.sessions = newSessions(b.Config().FetchSessionSlots(), time.Now)
 	s.quotas.open(b.Config())
 	return s

@@ -130,52 +130,6 @@ func sized(frame []byte) []byte {
 	return frame
 }
 
-// copyBelow is the size up to which bytes are copied together rather than handed to writev one by one.
-const copyBelow = 16 << 10
-
-// output collects the frames of one write.
-type output struct {
-	bufs net.Buffers
-	rest net.Buffers // what of bufs is not written yet
-	open []byte      // small pieces; those before mark are in bufs
-	mark int
-}
-
-// add appends bytes that stay unchanged until they are written.
-func (o *output) add(b []byte) {
-	if len(b) < copyBelow {
-		o.open = append(o.open, b...)
-		return
-	}
-	o.cut()
-	o.bufs = append(o.bufs, b)
-}
-
-// hand is add for a buffer that is written on; it returns what to append to next.
-func (o *output) hand(b []byte) []byte {
-	o.add(b)
-	if len(b) < copyBelow {
-		return b[:0]
-	}
-	return nil
-}
-
-// cut closes the run of small pieces. A later append may move o.open; what is in bufs stays as it is.
-func (o *output) cut() {
-	if o.mark < len(o.open) {
-		o.bufs = append(o.bufs, o.open[o.mark:len(o.open):len(o.open)])
-		o.mark = len(o.open)
-	}
-}
-
-func (o *output) reset() {
-	if cap(o.open) > 4*copyBelow {
-		o.open = nil
-	}
-	clear(o.bufs)
-	o.bufs, o.rest, o.open, o.mark = o.bufs[:0], nil, o.open[:0], 0
-}
-
 // write is the writer's goroutine.
 func (c *conn) write() {
 	for {
@@ -246,23 +200,23 @@ func (c *conn) flush(out *output) error {
 	if sealed, ok := c.nc.(*tls.Conn); ok {
 		return c.seal(sealed, out)
 	}
-	out.rest = out.bufs // WriteTo eats its receiver
+	done := 0
+	for _, f := range out.files {
+		out.rest, done = out.bufs[done:f.behind], f.behind
+		if err := c.patiently(c.nc, out); err != nil {
+			return err
+		}
+		if err := c.patiently(c.nc, f); err != nil {
+			return err
+		}
+	}
+	out.rest = out.bufs[done:] // WriteTo eats its receiver
 	return c.patiently(c.nc, out)
 }
 
 // pending is something to write, in as many attempts as it takes.
 type pending interface {
 	writeOn(nc net.Conn) (int64, error)
-}
-
-// writeOn implements pending.
-func (o *output) writeOn(nc net.Conn) (int64, error) {
-	if len(o.rest) != 1 {
-		return o.rest.WriteTo(nc)
-	}
-	n, err := nc.Write(o.rest[0])
-	o.rest[0] = o.rest[0][n:]
-	return int64(n), err
 }
 
 // patiently writes all that is pending. A peer that takes nothing for the idle time is given up; one that takes less than 32 KiB a second already after

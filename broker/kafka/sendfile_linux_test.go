@@ -1,0 +1,78 @@
+package kafka
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// sentFile is the one segment of stalledFetch.
+const sentFile = "data/topics/t-0/00000000000000000000.log"
+
+// stalledFetch starts a node on the real disk, and returns when it is sending more of a file than a socket holds to a peer that does not read yet. want is what
+// the answer to req must hold.
+func stalledFetch(t *testing.T) (n *node, p *peer, req *kmsg.FetchRequest, want []byte) {
+	t.Chdir(t.TempDir())
+	n = startBehind(t, vfs.OS, func(l net.Listener) net.Listener { return l }, Options{})
+	id := n.create("t", 1)
+	p = n.dial()
+	for i := range 48 {
+		p.put("t", 0, strings.Repeat(string(rune('0'+i)), 500_000))
+	}
+	l, err := n.b.Log("t", 0)
+	if err == nil {
+		err = l.Flush()
+	}
+	if err == nil {
+		want, err = os.ReadFile(sentFile)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	req = fetchFrom(12, "t", id, 0, 0)
+	part := &req.Topics[0].Partitions[0]
+	part.PartitionMaxBytes = 1
+	first := call1[*kmsg.FetchResponse](p, req).Topics[0].Partitions[0].RecordBatches
+	req.MaxBytes, part.PartitionMaxBytes, part.FetchOffset = 50<<20, 50<<20, 1
+	p.send(req)
+	eventually(t, "a file is being sent", func() bool { return n.s.sending.inUse() == 1 && l.Traffic().FetchedRecords == 48 })
+	return n, p, req, want[len(first):]
+}
+
+// TestSendFile: an answer that comes from a file holds no memory, and is whole though the file is removed meanwhile.
+func TestSendFile(t *testing.T) {
+	n, p, req, want := stalledFetch(t)
+	if held := n.s.Stats().FetchMemory; held != 0 {
+		t.Errorf("%d bytes of memory are held", held)
+	}
+	if err := os.Remove(sentFile); err != nil {
+		t.Fatal(err)
+	}
+	if got := receive[*kmsg.FetchResponse](p, req, p.corr).Topics[0].Partitions[0]; !bytes.Equal(got.RecordBatches, want) {
+		t.Fatalf("error %d and %d bytes, which are not the file's %d", got.ErrorCode, len(got.RecordBatches), len(want))
+	}
+	eventually(t, "the file is closed", func() bool { return n.s.sending.inUse() == 0 })
+}
+
+// TestSendFileFails: a file that fails in the middle of an answer costs one connection; the next one gets an error for the partition.
+func TestSendFileFails(t *testing.T) {
+	n, p, req, want := stalledFetch(t)
+	if err := os.Truncate(sentFile, int64(len(want))); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.Copy(io.Discard, p.nc); err != nil || got >= int64(len(want)) {
+		t.Fatalf("%d bytes of %d, then %v", got, len(want), err)
+	}
+	req.Topics[0].Partitions[0].FetchOffset = 47
+	if got := call1[*kmsg.FetchResponse](n.dial(), req).Topics[0].Partitions[0]; got.ErrorCode != kerr.KafkaStorageError.Code {
+		t.Fatalf("error %d, %d bytes", got.ErrorCode, len(got.RecordBatches))
+	}
+}
