@@ -110,14 +110,11 @@ func (w *world) stray() error {
 
 // take looks at the disk and says what it lacks.
 func (r *reference) take() string {
-	r.files, r.data = r.disk.Files(), map[string][]byte{}
+	if why := r.read(); why != "" {
+		return why
+	}
 	total := 0
-	for _, name := range r.files {
-		data, err := r.disk.Bytes(name)
-		if err != nil {
-			return err.Error()
-		}
-		r.data[name] = bytes.Clone(data)
+	for _, data := range r.data {
 		total += len(data)
 	}
 	if total > *flagBytes {
@@ -129,6 +126,24 @@ func (r *reference) take() string {
 			return "no " + kind
 		}
 	}
+	return r.learn()
+}
+
+// read keeps a copy of every file.
+func (r *reference) read() string {
+	r.files, r.data = r.disk.Files(), map[string][]byte{}
+	for _, name := range r.files {
+		data, err := r.disk.Bytes(name)
+		if err != nil {
+			return err.Error()
+		}
+		r.data[name] = bytes.Clone(data)
+	}
+	return ""
+}
+
+// learn finds out what a node serves of the disk.
+func (r *reference) learn() string {
 	n, err := start(r.disk.Kill(), r.setup, r.topics())
 	if err != nil {
 		return err.Error()
@@ -222,19 +237,15 @@ func (r *reference) put(disk *vfs.Mem, d *damage) error {
 	return disk.SetBytes(d.name, d.data)
 }
 
-// TestReferenceFlips changes byte after byte by each of three masks: a finding must name the file and enclose the byte.
-func TestReferenceFlips(t *testing.T) {
-	r := newReference(t)
-	if found, err := verify(r.disk, root); err != nil || len(found) > 0 {
-		t.Fatalf("before any damage: %+v %v", found, err)
-	}
+// flips yields some files with byte after byte changed by each of three masks.
+func (r *reference) flips(of func(name string) bool) func(yield func(damage) bool) {
 	stride := 1999
 	if *flagExhaustive {
 		stride = 1
 	}
-	r.each(t, func(yield func(damage) bool) {
+	return func(yield func(damage) bool) {
 		for _, name := range r.files {
-			if slack(name) {
+			if !of(name) {
 				continue
 			}
 			n := 0
@@ -253,7 +264,16 @@ func TestReferenceFlips(t *testing.T) {
 				}
 			}
 		}
-	}, func(disk *vfs.Mem, d *damage) string {
+	}
+}
+
+// TestReferenceFlips changes byte after byte by each of three masks: a finding must name the file and enclose the byte.
+func TestReferenceFlips(t *testing.T) {
+	r := newReference(t)
+	if found, err := verify(r.disk, root); err != nil || len(found) > 0 {
+		t.Fatalf("before any damage: %+v %v", found, err)
+	}
+	r.each(t, r.flips(func(name string) bool { return !slack(name) }), func(disk *vfs.Mem, d *damage) string {
 		path := root
 		if filepath.Base(d.name) == "reserve" {
 			path = filepath.Dir(d.name) // only the reader of its directory looks at it, so the rest need not be read again
