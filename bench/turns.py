@@ -4,7 +4,7 @@ import statistics
 import sys
 from collections import defaultdict
 
-FIGURES = {"sync64": ("rec_s", 1), "sync1": ("p50_ms", -1), "batch10": ("mb_s", 1), "fetch": ("mb_s", 1)}  # -1: less is better
+FIGURES = {"sync64": ("rec_s", 1), "sync1": ("p50_ms", -1), "mixed": ("rec_s", 1), "batch10": ("mb_s", 1), "fetch": ("mb_s", 1)}  # -1: less is better
 
 runs = defaultdict(lambda: defaultdict(list))
 with open(sys.argv[1]) as f:
@@ -15,8 +15,10 @@ with open(sys.argv[1]) as f:
             continue
         name, sign = FIGURES[run["workload"]]
         runs[run["workload"]][run["which"]].append(run["result"][name] ** sign)
+        if "p99_ms" in run["result"]:
+            runs[run["workload"] + " p99"][run["which"]].append(1 / run["result"]["p99_ms"])
 print("how much faster the new build is (more than 1), median [least to most] of the rounds")
 for workload, build in runs.items():
     each = [new / old for old, new in zip(build["old"], build["new"])]
     ratio = statistics.median(build["new"]) / statistics.median(build["old"])
-    print(f"{workload:9} {ratio:.2f}x of the medians; by round {statistics.median(each):.2f}x [{min(each):.2f} to {max(each):.2f}], {len(each)} rounds")
+    print(f"{workload:10} {ratio:.2f}x of the medians; by round {statistics.median(each):.2f}x [{min(each):.2f} to {max(each):.2f}], {len(each)} rounds")
