@@ -99,13 +99,18 @@ func (l *Log) gather(least int, may bool) *stretch {
 			return r
 		}
 	}
+	l.unplaced(appends)
+	return nil
+}
+
+// unplaced hands appends that waited for the Placer to the journal, with their batches.
+func (l *Log) unplaced(appends []*staged) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range appends {
 		s.ready = true
 	}
 	l.hand()
-	return nil
 }
 
 // writeBehind writes appends to the active file, nil if that cannot be.

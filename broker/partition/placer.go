@@ -152,7 +152,13 @@ func (p *Placer) round(logs []*Log, may bool) {
 	if len(runs) == 0 {
 		return
 	}
-	if err := p.syncs.Do(p.syncRound); err != nil {
+	switch err := p.syncs.Do(p.syncRound); {
+	case vfs.NoRoom(err): // no descriptor for the sync: the journal has its own
+		for _, r := range runs {
+			r.log.unplaced(r.appends)
+		}
+		return
+	case err != nil:
 		for _, r := range runs {
 			r.log.Stop(err)
 		}

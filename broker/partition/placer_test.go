@@ -2,8 +2,10 @@ package partition
 
 import (
 	"errors"
+	"io/fs"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -208,5 +210,27 @@ func TestPlacedIndexes(t *testing.T) {
 	}
 	if index, err := r.fs.Bytes(l.path(segment.Index.Name(0))); err != nil || len(index) != 2*segment.IndexEntrySize {
 		t.Fatalf("an index of %d bytes, %v", len(index), err)
+	}
+}
+
+// noDescriptor is a disk of a process that cannot open the directory to sync.
+type noDescriptor struct{ vfs.FS }
+
+func (noDescriptor) SyncFS(name string) error {
+	return &fs.PathError{Op: "open", Path: name, Err: syscall.EMFILE}
+}
+
+// TestPlacedWithoutDescriptors: batches whose sync cannot begin go to the journal, and nothing stops.
+func TestPlacedWithoutDescriptors(t *testing.T) {
+	r, l, cfg := placing(t)
+	r.env.Placer = NewPlacer(PlacerOptions{FS: noDescriptor{r.fs}, Dir: r.env.Dir, Append: 1000, Behind: 1, Fail: func(err error) { t.Error(err) }})
+	defer r.env.Placer.Close()
+	r.env.Placer.Resume(&Checkpoint{Placing: true})
+	r.settle(r.behind(l, large("a"), large("b")), 3)
+	if got, want := r.journal.types(), []string{"epoch-begun", "batch", "batch", "batch"}; !slices.Equal(got, want) {
+		t.Fatalf("the journal has %v, want %v", got, want)
+	}
+	if again, _ := r.reopen(State{}, cfg); len(values(t, again)) != 3 {
+		t.Fatal("records are missing after a start")
 	}
 }
