@@ -65,7 +65,7 @@ func (l *Log) sound(raw []byte) ([]byte, error) {
 	good := 0
 	err := batch.Each(raw, func(h batch.Header, one []byte) error {
 		if _, err := batch.CheckStored(one); err != nil {
-			return &segment.Error{File: l.name, Code: finding.BadBatch, Detail: fmt.Sprintf("offset %d", h.BaseOffset), Err: err}
+			return &segment.Error{File: l.name, Offset: -1, Code: finding.BadBatch, Detail: fmt.Sprintf("offset %d", h.BaseOffset), Err: err}
 		}
 		good += len(one)
 		return nil

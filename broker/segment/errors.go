@@ -9,16 +9,19 @@ import (
 // Error says what is wrong where.
 type Error struct {
 	File   string // path, empty if the decoder was given bytes
-	Offset int64  // byte in the file
+	Offset int64  // byte in the file, -1 if it is not known
 	Code   finding.Code
 	Detail string
 	Err    error // cause, or nil
 }
 
 func (e *Error) Error() string {
-	text := fmt.Sprintf("%s at byte %d", e.Code, e.Offset)
+	text := e.Code.String()
 	if e.File != "" {
-		text = fmt.Sprintf("%s: %s at byte %d", e.File, e.Code, e.Offset)
+		text = e.File + ": " + text
+	}
+	if e.Offset >= 0 {
+		text += fmt.Sprintf(" at byte %d", e.Offset)
 	}
 	if e.Detail != "" {
 		text += ": " + e.Detail
