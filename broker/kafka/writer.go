@@ -220,7 +220,7 @@ type pending interface {
 }
 
 // patiently writes all that is pending. A peer that takes nothing for the idle time is given up; one that takes less than 32 KiB a second already after
-// FrameTimeout if others need the memory for fetched records, and so is a stranger.
+// FrameTimeout if others need the memory or the descriptors for fetched records, and so is a stranger.
 func (c *conn) patiently(nc net.Conn, p pending) error {
 	idle := time.Duration(c.s.b.Config().ConnectionsMaxIdleMs()) * time.Millisecond
 	step := min(c.s.opt.FrameTimeout, idle)
@@ -238,7 +238,8 @@ func (c *conn) patiently(nc net.Conn, p pending) error {
 			stalled = 0
 		}
 		slow := n < int64(step/time.Second)*(32<<10) || n == 0
-		if stalled >= idle || c.stranger() || slow && (c.s.fetches.halfSpent() || c.s.scarce.halfSpent()) {
+		_, file := p.(fileAt)
+		if stalled >= idle || c.stranger() || slow && (c.s.fetches.halfSpent() || c.s.scarce.halfSpent() || file && c.s.sending.halfSpent()) {
 			return err
 		}
 	}
