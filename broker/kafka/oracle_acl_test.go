@@ -223,12 +223,16 @@ func (x *aclTranscript) each(do func(a *api, version int16, req kmsg.Request) st
 		if who != "stranger" && (a.key == keySaslHandshake || a.key == keySaslAuthenticate || a.key == keyAPIVersions) {
 			return
 		}
-		if who == "stranger" && a == last {
-			return
-		}
 		req := meaningful(a.key, version, x.topic)
-		if join, ok := req.(*kmsg.JoinGroupRequest); ok {
-			join.Group += who // or it would wait for the others
+		switch r := req.(type) {
+		case *kmsg.JoinGroupRequest:
+			r.Group += who // or it would wait for the others
+		case *kmsg.MetadataRequest:
+			r.IncludeClusterAuthorizedOperations, r.IncludeTopicAuthorizedOperations = true, true
+		case *kmsg.DescribeGroupsRequest:
+			r.IncludeAuthorizedOperations = true
+		case *kmsg.DescribeClusterRequest:
+			r.IncludeClusterAuthorizedOperations = true
 		}
 		now := do(a, version, req)
 		if a != last || now != said {
