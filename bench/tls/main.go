@@ -149,6 +149,7 @@ func (o *options) start(dir string) (*node.Node, []way, error) {
 	}
 	n := &node.Node{Bin: bin, Dir: filepath.Join(dir, "data"), Listen: plain, Settings: []string{
 		"listeners=PLAINTEXT://" + plain + ",SSL://" + sealed, "ssl.keystore.location=" + filepath.Join(dir, "c", "node1", "listener.pem"), "log.retention.check.interval.ms=5000",
+		"chronik.local.copies=1",
 	}}
 	_, err = n.Start()
 	return n, []way{{"plain", plain, false}, {"TLS", sealed, true}}, err
