@@ -256,6 +256,7 @@ func (d *Draft) parts(report *recovery.Report) {
 			if known := d.losePart(p, AckYes); known {
 				sure = append(sure, p.Name())
 				d.Say("%s serves again, up to offset %d: %s", p.Name(), p.End, p.Reason)
+				d.sayReused(p)
 			} else {
 				open = append(open, fmt.Sprintf("%s [%d, %d)", p.Name(), p.LogStart, p.End))
 			}
@@ -272,6 +273,17 @@ func (d *Draft) parts(report *recovery.Report) {
 	}
 	if len(sure) > 0 {
 		d.Needs("acknowledged records of %s are given up", strings.Join(sure, ", "))
+	}
+}
+
+// sayReused warns of a partition that ends before offsets which it gives up.
+func (d *Draft) sayReused(p *recovery.PartitionReport) {
+	last := int64(-1)
+	for _, g := range p.GivenUp {
+		last = max(last, g.Last)
+	}
+	if last >= p.End {
+		d.Say("%s fetches offsets %d to %d again if its leader has them; if not, new records get these offsets", p.Name(), p.End, last)
 	}
 }
 

@@ -28,6 +28,11 @@ func GiveUp(o recovery.Options, list []Known, renewed string) (*recovery.Result,
 	if err := errors.Join(a.adoptShort(), a.adopt(list)); err != nil {
 		return nil, err
 	}
+	for _, k := range list {
+		if h := s.Partitions[recovery.Key{ID: k.ID, Partition: k.Partition}]; h != nil {
+			h.Alone = k.Alone
+		}
+	}
 	held, err := readBack(o, s)
 	if err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ type History struct {
 	// Of a repair.
 	Adopted *Adoption   // its State was made from its files
 	Held    *HeldFrames // that an earlier start took out of the journal, to be read back
+	Alone   bool        // no other node has a replica: what it gives up cannot come back
 }
 
 // Topic is the name of the partition's topic, empty if nothing tells it.

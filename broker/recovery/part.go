@@ -266,10 +266,14 @@ func (r *run) settle(p *part) error {
 		}
 		p.goesOn = n > 0 || p.Adopted != nil && p.replay.End() > 0
 	}
+	end := p.replay.End()
+	if err := r.judge(p, p.bridgeEnd()); err != nil || p.stopped != nil {
+		return err
+	}
 	if err := r.judge(p, p.replay.Finish()); err != nil || p.stopped != nil {
 		return err
 	}
-	p.judgeAdopted()
+	p.judgeAdopted(end)
 	switch {
 	case len(p.givenUp) > 0:
 		p.replay.Doubt(min(p.givenUp[0].First, p.replay.End()))

@@ -97,6 +97,24 @@ func (r *run) bridge(p *part, f *wal.Frame) error {
 	return p.replay.Bridge(f.First)
 }
 
+// bridgeEnd lets a partition that gives up its last records go on behind them, so that no others get their offsets. A replica ends before them instead:
+// it fetches them again, and must not look as long as one that has them.
+func (p *part) bridgeEnd() error {
+	var to int64
+	if p.Adopted != nil {
+		to = p.Adopted.Owed
+	}
+	if p.released != "" {
+		for _, g := range p.givenUp {
+			to = max(to, g.Last+1)
+		}
+	}
+	if !p.Alone || to <= p.replay.End() {
+		return nil
+	}
+	return p.replay.Bridge(to)
+}
+
 // giveUp notes records that the partition goes on without.
 func (l *losses) giveUp(t wal.Type, first, last, records int64) {
 	if !t.Appends() || records <= 0 {
@@ -129,13 +147,13 @@ func (p *part) nameless() {
 	}
 }
 
-// judgeAdopted adds what a partition whose State was made from its files may have lost at its end, once the journal was applied.
-func (p *part) judgeAdopted() {
+// judgeAdopted adds what a partition whose State was made from its files may have lost at its end, once the journal was applied; end is
+// where its records end.
+func (p *part) judgeAdopted(end int64) {
 	a := p.Adopted
 	if a == nil || p.released != "" {
 		return
 	}
-	end := p.replay.End()
 	switch n := len(p.givenUp); {
 	case end < a.Owed:
 		p.givenUp = append(p.givenUp, GivenUp{end, a.Owed - 1, a.Owed - end})

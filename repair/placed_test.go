@@ -1,0 +1,160 @@
+package repair
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/broker/batch"
+	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/statefile"
+	"chronik.dev/chronik/broker/vfs"
+	"chronik.dev/chronik/broker/wal"
+	"chronik.dev/chronik/broker/wal/inspector"
+	"chronik.dev/chronik/broker/wal/writer"
+)
+
+const firstLog = root + "/topics/t-0/00000000000000000000.log"
+
+// journalled adds frames of t-0 to the journal of a node that is down.
+func journalled(t *testing.T, m *vfs.Mem, frames ...wal.Frame) {
+	t.Helper()
+	id, err := partition.TopicID(m, root+"/topics/t-0")
+	must(t, err)
+	for i := range frames {
+		frames[i].ID = id
+	}
+	o := inspector.Options{FS: m, Dir: root + "/wal", Kind: wal.Journal}
+	o.DirID, _ = statefile.Owner(m, root+"/wal/manifest")
+	inv, err := inspector.Inspect(o, nil)
+	must(t, err)
+	point, err := inv.ResumePoint(inspector.CutNote{})
+	must(t, err)
+	log, err := writer.Resume(logOptions(o, inv, clock()), point)
+	must(t, err)
+	_, err = log.AppendSync(frames, wal.Note{}, true)
+	must(t, err)
+	must(t, log.Close())
+}
+
+// placedNode is the disk of a node whose t-0 has batches of two records: some that the checkpoint counts, then some that the journal only names. A node
+// places batches when its journal happens to be busy, so they are placed here.
+func placedNode(t *testing.T, counted, placed int) (m *vfs.Mem, all []string, at []partition.Placement) {
+	t.Helper()
+	n := startNode(t, vfs.NewMem(1))
+	n.create("t", 1)
+	n.large = 70_000
+	n.produce("t", 0, counted, "v")
+	all, m = n.read("t", 0), n.fs
+	n.stop()
+	info, err := m.Stat(firstLog)
+	must(t, err)
+	pos := info.Size()
+	var frames []wal.Frame
+	for range placed {
+		first := int64(len(all))
+		b := batch.NewBuilder(batch.None)
+		b.Append(time.Now().UnixMilli(), nil, []byte("large "+strings.Repeat("x", 20_000)), nil)
+		b.Append(time.Now().UnixMilli(), nil, []byte("small"), nil)
+		raw, err := b.Bytes(first, 0, -1, -1, -1)
+		must(t, err)
+		must(t, write(m, firstLog, pos, string(raw)))
+		p := partition.Placement{Pos: pos, Size: int32(len(raw)), CRC: crc32.Checksum(raw, crc32.MakeTable(crc32.Castagnoli))}
+		frames = append(frames, wal.Frame{Type: wal.Placed, First: first, Last: first + 1, Payload: p.Marshal()})
+		all, at, pos = append(all, "large", "small"), append(at, p), pos+int64(len(raw))
+	}
+	journalled(t, m, frames...)
+	mustVerify(t, m)
+	return m, all, at
+}
+
+// goesOnBehind repairs a disk on which t-0 lost all from an offset on: no new record gets an offset that a lost one had.
+func goesOnBehind(t *testing.T, m *vfs.Mem, all []string, first int64) {
+	t.Helper()
+	end := int64(len(all))
+	for _, m := range []*vfs.Mem{m.Kill(), started(t, m.Kill())} {
+		p, n := repaired(t, m, Mend)
+		wantLoss(t, p, all, n.read("t", 0), first, end-1)
+		n.produce("t", 0, 1, "after")
+		n = startNode(t, n.kill())
+		if got := n.log("t", 0).HighWatermark() - 2; got != end {
+			t.Errorf("the next record got offset %d, not %d", got, end)
+		}
+		if got := n.read("t", 0); !slices.Equal(got[first:], []string{"after0.a", "after0.b"}) {
+			t.Errorf("it serves %v", got)
+		}
+		mustVerify(t, n.kill())
+	}
+}
+
+// started is a disk after a node has started and stopped on it.
+func started(t *testing.T, m *vfs.Mem) *vfs.Mem {
+	startNode(t, m).stop()
+	return m
+}
+
+func TestLostEndKeepsItsOffsets(t *testing.T) {
+	t.Run("placed", func(t *testing.T) {
+		m, all, at := placedNode(t, 2, 3)
+		must(t, m.Flip(firstLog, at[2].Pos+1000, 1))
+		goesOnBehind(t, m, all, 8)
+	})
+	t.Run("the only batch", func(t *testing.T) {
+		m, all, _ := placedNode(t, 0, 1)
+		must(t, m.Flip(firstLog, 1000, 1))
+		goesOnBehind(t, m, all, 0)
+	})
+	t.Run("cut off", func(t *testing.T) {
+		m, all, at := placedNode(t, 2, 3)
+		must(t, truncate(m, firstLog, at[1].Pos+10))
+		goesOnBehind(t, m, all, 6)
+	})
+	t.Run("file gone", func(t *testing.T) {
+		m, all, _ := placedNode(t, 2, 3)
+		must(t, m.Remove(firstLog))
+		goesOnBehind(t, m, all, 0)
+	})
+	t.Run("counted by the checkpoint", func(t *testing.T) {
+		m, all, at := placedNode(t, 2, 1)
+		must(t, truncate(started(t, m), firstLog, at[0].Pos+10))
+		goesOnBehind(t, m, all, 4)
+	})
+	t.Run("journalled", func(t *testing.T) {
+		n := startNode(t, vfs.NewMem(1))
+		n.create("t", 2)
+		n.produce("t", 0, 3, "v")
+		n.produce("t", 1, 4, "other")
+		all := n.read("t", 0)
+		m := n.kill()
+		lsns, _ := frames(t, m, "t")
+		damagedGroup(t, m, lsns[2])
+		goesOnBehind(t, m, all, 4)
+	})
+}
+
+// TestLostEndOfReplica: an empty batch would stand where other replicas have the records. The log ends before them, and the plan says what follows.
+func TestLostEndOfReplica(t *testing.T) {
+	m, _, at := placedNode(t, 2, 3)
+	must(t, m.Flip(firstLog, at[2].Pos+1000, 1))
+	p := newPlan(t, m, func(d *Draft) error {
+		o, closePool, err := d.recoveryOptions()
+		must(t, err)
+		defer closePool()
+		list, err := d.metadata(&o)
+		must(t, err)
+		for i := range list {
+			list[i].Alone = false
+		}
+		r, err := GiveUp(o, list, "")
+		must(t, err)
+		d.parts(r.Report)
+		return errors.Join(r.Checkpointer.Run(), r.Log.Close())
+	})
+	if text := fmt.Sprint(p); !strings.Contains(text, "t-0 fetches offsets 8 to 9 again") {
+		t.Errorf("the plan says %.1000s", text)
+	}
+}
