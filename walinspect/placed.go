@@ -1,0 +1,152 @@
+package walinspect
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"chronik.dev/chronik/broker/datadir"
+	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/segment"
+	"chronik.dev/chronik/broker/wal"
+	"chronik.dev/chronik/broker/wal/inspector"
+)
+
+// placedBatch is a batch that the journal only names.
+type placedBatch struct {
+	partition.Placement
+	lsn         wal.LSN
+	first, last int64
+}
+
+// owed is what the files of a partition must hold beyond the checkpoint: the placed batches that were not cut, cleaned or deleted since.
+type owed struct {
+	after      wal.LSN // frames up to it are in the checkpoint
+	start, end int64   // of the log
+	held       bool    // the checkpoint has it as stopped
+	batches    []placedBatch
+	blocks     []partition.TailBlock // that a start writes again if a power loss tore them
+}
+
+// owing reads the journal for what each partition owes. Without a checkpoint, or a journal that can be read, nothing is known to be owed.
+func (t *Target) owing() map[frameOf]*owed {
+	c := t.checkpoint()
+	if c == nil {
+		return nil
+	}
+	all := map[frameOf]*owed{}
+	for _, st := range c.Partitions {
+		all[frameOf{st.ID, st.Partition}] = &owed{after: st.LSN, start: st.LogStart, end: st.End, held: st.Held != 0}
+	}
+	_, err := t.inspect(filepath.Join(t.Root, datadir.WalDir), wal.Journal, false, func(g *inspector.Group) error {
+		frames := slices.Clone(g.Frames)
+		for _, id := range g.Damaged {
+			frames = append(frames, wal.Frame{LSN: id.LSN, Type: id.Type, ID: id.ID, Partition: id.Partition, First: id.First, Last: id.Last})
+		}
+		slices.SortFunc(frames, func(a, b wal.Frame) int { return cmp.Compare(a.LSN, b.LSN) })
+		for i := range frames {
+			f := &frames[i]
+			k := frameOf{f.ID, f.Partition}
+			if all[k] == nil {
+				all[k] = &owed{after: c.LSN}
+			}
+			if f.LSN > all[k].after {
+				all[k].add(f)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil
+	}
+	return all
+}
+
+// add takes the partition's next frame, whose payload may be lost.
+func (o *owed) add(f *wal.Frame) {
+	forget := func(gone func(placedBatch) bool) { o.batches = slices.DeleteFunc(o.batches, gone) }
+	switch f.Type {
+	case wal.Batch, wal.Placed, wal.Gap:
+		if f.First > o.end {
+			return // it follows what the journal refused, and was taken back
+		}
+		o.end = max(o.end, f.Last+1)
+		if f.Type != wal.Placed {
+			return
+		}
+		if at, err := partition.ParsePlacement(f.Payload); err == nil {
+			o.batches = append(o.batches, placedBatch{at, f.LSN, f.First, f.Last})
+		}
+	case wal.TailBlock:
+		if b, err := partition.ParseTailBlock(slices.Clone(f.Payload)); err == nil && f.Last <= o.end {
+			o.blocks = append(o.blocks, b)
+		}
+	case wal.Truncated:
+		o.end = max(min(o.end, f.First), o.start)
+		forget(func(b placedBatch) bool { return b.last >= f.First })
+	case wal.LogStart:
+		o.start = max(o.start, f.First)
+		forget(func(b placedBatch) bool { return b.last < f.First })
+	case wal.Replaced:
+		v, err := partition.ParseReplaced(f.Payload)
+		forget(func(b placedBatch) bool { return err != nil || b.Base == v.Base || slices.Contains(v.Merged, b.Base) })
+	case wal.Started:
+		*o = owed{after: o.after, start: f.First, end: f.First}
+	case wal.Dropped:
+		*o = owed{after: o.after}
+	}
+}
+
+// placedDamage says what is wrong with the batch of a Placed frame that its file does not give; nothing if the file need not have it any more.
+func (d *dumper) placedDamage(f *wal.Frame) string {
+	t, o := d.t, d.owing()[frameOf{f.ID, f.Partition}]
+	if o == nil || t.names[f.ID] == "" || t.live && !o.held { // a running node changes files after the journal was read
+		return ""
+	}
+	i, there := slices.BinarySearchFunc(o.batches, f.LSN, func(b placedBatch, lsn wal.LSN) int { return cmp.Compare(b.lsn, lsn) })
+	if !there {
+		return ""
+	}
+	at := o.batches[i].Placement
+	name := filepath.Join(datadir.TopicsDir, partition.DirName(t.names[f.ID], f.Partition), segment.Log.Name(at.Base))
+	if why := o.differs(t, name, at); why != "" {
+		return fmt.Sprintf("the batch is in %s alone, and %s", name, why)
+	}
+	return ""
+}
+
+// differs says why a start would not find a batch in a file; nothing if it would.
+func (o *owed) differs(t *Target, name string, at partition.Placement) string {
+	file, err := t.fs.OpenFile(t.abs(name), os.O_RDONLY)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "the file is missing"
+	}
+	if err != nil {
+		return "cannot be read: " + err.Error()
+	}
+	defer file.Close()
+	raw := make([]byte, at.Size)
+	n, err := file.ReadAt(raw, at.Pos)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "cannot be read: " + err.Error()
+	}
+	sum := crc32.Checksum(raw, castagnoli)
+	for _, b := range o.blocks {
+		if from := max(b.Pos, at.Pos); b.Base == at.Base && from < min(b.Pos+int64(len(b.Bytes)), at.Pos+int64(at.Size)) {
+			copy(raw[from-at.Pos:], b.Bytes[from-b.Pos:])
+		}
+	}
+	switch {
+	case sum == at.CRC || crc32.Checksum(raw, castagnoli) == at.CRC:
+		return ""
+	case n < len(raw):
+		return fmt.Sprintf("the file lacks %d bytes of it", len(raw)-n)
+	}
+	return fmt.Sprintf("its CRC-32C is %08x, the journal says %08x", sum, at.CRC)
+}
