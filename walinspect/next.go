@@ -39,6 +39,8 @@ func (t *Target) next(f *finding.Finding) (command string, remedy finding.Remedy
 		return fmt.Sprintf("chronik log reindex --dir %s --partition %s", quote(t.Root), quote(partition.DirName(topic, number))), finding.Rebuild
 	}
 	switch {
+	case ours && f.Code == finding.LogMissing: // there is nothing to dump
+		return "chronik repair plan --dir " + quote(t.Root), finding.Examine
 	case t.Kafka && kafkaDerived(path) && t.exists(filepath.Dir(path), filepath.Base(path)):
 		return "mv -n " + quote(path) + " " + quote(path+".bad"), finding.Rebuild
 	case t.Kafka && kafkaDerived(path):

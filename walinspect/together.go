@@ -68,6 +68,6 @@ func (v *verifier) partitions(places iter.Seq[*place]) error {
 // fork returns a verification of one partition whose findings are handed over raw: report words and counts them in the order of partitions.
 func (v *verifier) fork() *part {
 	w := &part{findings: make(chan *finding.Finding, findingsAhead)}
-	w.v = &verifier{t: v.t, level: v.level, grown: v.grown, files: v.files, cleaned: v.cleaned, started: v.started, handOver: w.findings}
+	w.v = &verifier{t: v.t, level: v.level, grown: v.grown, files: v.files, cleaned: v.cleaned, started: v.started, owing: v.owing, handOver: w.findings}
 	return w
 }

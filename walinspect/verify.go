@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"chronik.dev/chronik/broker/datadir"
@@ -80,6 +81,9 @@ type verifier struct {
 	founding bool // the directory never came to be: there is nothing to judge
 
 	badBatches map[string]bool // by file: those in which a batch is damaged
+	missing    map[string]bool // by file: those that were reported as missing
+
+	owing func() map[frameOf]*owed // reads the journal when it is first asked
 
 	handOver chan<- *finding.Finding // findings go here, to be reported by another verifier
 }
@@ -88,7 +92,7 @@ type verifier struct {
 // if a node started on the directory meanwhile: what the node may be changing was left out. An error of emit ends it.
 func (t *Target) Verify(level Level, emit func(*finding.Finding) error) (*Verification, error) {
 	began := time.Now()
-	v := &verifier{t: t, level: level, emit: emit, badBatches: map[string]bool{}, sum: Verification{
+	v := &verifier{t: t, level: level, emit: emit, badBatches: map[string]bool{}, missing: map[string]bool{}, owing: sync.OnceValue(t.owing), sum: Verification{
 		Target: t.Path, Kind: t.Kind, Level: level, Live: t.live, Verdict: finding.Notice, Findings: map[finding.Verdict]int{},
 	}}
 	t.measure()
@@ -135,6 +139,9 @@ func (v *verifier) report(f finding.Finding) {
 		return // a running node's tail is always unfinished
 	}
 	if only := v.t.only; only != "" && f.File != only && !strings.HasPrefix(f.File, only+string(filepath.Separator)) {
+		return
+	}
+	if v.repeats(&f) {
 		return
 	}
 	if f.Code == finding.Denied {

@@ -116,8 +116,7 @@ func (v *verifier) missingSegments(p *place, bases []int64) {
 	for _, s := range p.state.Segments {
 		if !there[s.Base] && s.Size > 0 {
 			p.txns = nil
-			v.partitionFinding(p, finding.Finding{Code: finding.LogMissing, File: segment.Log.Name(s.Base), Length: s.Size, Record: "segment",
-				FirstOffset: new(s.Base), Evidence: fmt.Sprintf("the checkpoint at LSN %d lists it with %d bytes", p.state.LSN, s.Size)})
+			v.partitionFinding(p, v.missingLog(p, s.Base))
 		}
 	}
 	if p.state.Held != 0 {

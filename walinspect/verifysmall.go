@@ -176,7 +176,20 @@ func (v *verifier) sums(p *place, g *guard) {
 			Evidence: "it is of another partition: its sum of partition.metadata is that of another topic id; it guards other files and is never needed to read them"})
 		return
 	}
-	if err := g.check.Finish(v.t.fs, p.dir, func(f finding.Finding) { v.partitionFinding(p, f) }); err != nil {
+	var short []finding.Finding // one for a file, however many entries are behind its end
+	err := g.check.Finish(v.t.fs, p.dir, func(f finding.Finding) {
+		if f.Code != finding.FileShort {
+			v.partitionFinding(p, f)
+		} else if i := slices.IndexFunc(short, func(s finding.Finding) bool { return s.File == f.File }); i >= 0 {
+			short[i].Length = max(short[i].Length, f.Offset+f.Length-short[i].Offset)
+		} else {
+			short = append(short, f)
+		}
+	})
+	for _, f := range short {
+		v.partitionFinding(p, f)
+	}
+	if err != nil {
 		v.report(v.t.unreadable(path, "file", err))
 		return
 	}

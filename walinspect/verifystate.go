@@ -175,7 +175,7 @@ func (v *verifier) recovery() error {
 		found = append(found, f)
 	}
 	for i := range report.Partitions {
-		found = append(found, t.fromRecovery(&report.Partitions[i])...)
+		found = append(found, v.stoppedFindings(&report.Partitions[i])...)
 	}
 	for _, m := range report.Moved {
 		found = append(found, t.unknownFile(filepath.Join(t.Root, m.From), m.Why))

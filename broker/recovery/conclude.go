@@ -92,6 +92,10 @@ func (r *run) reportOf(p *part) (PartitionReport, error) {
 		return out, nil
 	case p.stopped != nil:
 		out.Held, out.Code = p.evidence, p.stoppedBy()
+		var damage *partition.DamageError
+		if errors.As(p.stopped, &damage) {
+			out.File = damage.File
+		}
 		return out, say(Stopped, datadir.Stopped, p.stopped.Error(), r.later())
 	case p.released != "":
 		return out, say(Released, datadir.Truncated, strings.Join(append(p.bridged, p.released), "; "), r.later())

@@ -97,6 +97,7 @@ type PartitionReport struct {
 	Partition int32         `json:"partition"`
 	Status    Status        `json:"status"`
 	Code      finding.Code  `json:"-"` // why it is stopped or undecided
+	File      string        `json:"-"` // whose damage stopped it, if that is known
 	LogStart  int64         `json:"logStart"`
 	End       int64         `json:"end"`
 	Replayed  int64         `json:"replayed"` // frames

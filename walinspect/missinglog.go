@@ -1,0 +1,84 @@
+package walinspect
+
+import (
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+
+	"chronik.dev/chronik/broker/finding"
+	"chronik.dev/chronik/broker/recovery"
+	"chronik.dev/chronik/broker/segment"
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// missingLog is the one finding for a .log that is not there, with all offsets that were in it alone: those that the checkpoint counts, and placed ones.
+func (v *verifier) missingLog(p *place, base int64) finding.Finding {
+	st := p.state
+	f := finding.Finding{Code: finding.LogMissing, File: segment.Log.Name(base), Record: "segment", Evidence: "the journal names batches that were in this file alone"}
+	o := v.owing()[frameOf{st.ID, st.Partition}]
+	if o == nil {
+		o = &owed{}
+	}
+	lose := func(first, last int64, frames int32) {
+		first = max(first, st.LogStart, o.start)
+		if n := len(f.Lost); n > 0 && f.Lost[n-1].Last+1 == first {
+			f.Lost[n-1].Last = last
+			f.Lost[n-1].Frames += frames
+		} else if first <= last {
+			f.Lost = append(f.Lost, finding.Loss{Topic: p.topic, TopicID: hex.EncodeToString(st.ID[:]), Partition: p.number, Type: finding.BatchFrame,
+				First: first, Last: last, Frames: frames})
+		}
+	}
+	if i := p.listed(base); i >= 0 && st.Segments[i].Size > 0 {
+		end := st.End
+		if i+1 < len(st.Segments) {
+			end = st.Segments[i+1].Base
+		}
+		lose(base, end-1, 0)
+		f.Length = st.Segments[i].Size
+		f.Evidence = fmt.Sprintf("the checkpoint at LSN %d lists it with %d bytes", st.LSN, f.Length)
+		f.Incomplete = st.HeldFile != "" && i+1 == len(st.Segments) // the journal may have given back the frames that name more
+	}
+	for _, b := range o.batches {
+		if b.Base == base {
+			lose(b.first, b.last, 1)
+			f.Length = max(f.Length, b.Pos+int64(b.Size))
+		}
+	}
+	if n := len(f.Lost); n > 0 {
+		f.FirstOffset, f.LastOffset = new(f.Lost[0].First), new(f.Lost[n-1].Last)
+	}
+	return f
+}
+
+// stoppedFindings are those for a partition as a start would leave it. Where it stops for a .log that is missing, the finding is about that file.
+func (v *verifier) stoppedFindings(r *recovery.PartitionReport) []finding.Finding {
+	t, dir := v.t, filepath.Dir(r.File)
+	kind, base, ok := segment.ParseName(filepath.Base(r.File))
+	if !ok || kind != segment.Log || v.files[r.Name()] == nil || !t.exists(filepath.Dir(dir), r.Name()) {
+		return t.fromRecovery(r)
+	}
+	if there, err := vfs.Exists(t.fs, r.File); err != nil || there {
+		return t.fromRecovery(r)
+	}
+	p := t.placeOf(dir, v.files[r.Name()])
+	f := v.missingLog(p, base)
+	first, last, known := f.Records()
+	if !known {
+		return t.fromRecovery(r)
+	}
+	f.Verdict, f.File, f.Topic, f.Partition = finding.Corrupt, t.rel(r.File), p.topic, &p.number
+	f.Record = fmt.Sprintf("%s of offsets %d-%d", f.Record, first, last)
+	f.Evidence += "; a start stops the partition"
+	return []finding.Finding{f}
+}
+
+// repeats says whether a finding names a file as missing that another has named already.
+func (v *verifier) repeats(f *finding.Finding) bool {
+	if !corruptWith(finding.LogMissing, finding.FileMissing)(f) || v.t.Kafka {
+		return false
+	}
+	named := v.missing[f.File]
+	v.missing[f.File] = true
+	return named
+}
