@@ -133,6 +133,8 @@ func TestLostEndKeepsItsOffsets(t *testing.T) {
 		lsns, _ := frames(t, m, "t")
 		damagedGroup(t, m, lsns[2])
 		goesOnBehind(t, m, all, 4)
+		damagedGroup(t, m, lsns[1])
+		goesOnBehind(t, m, all, 2)
 	})
 }
 

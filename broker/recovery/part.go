@@ -27,6 +27,7 @@ type part struct {
 	ahead  []Loss            // lost frames that were not passed yet
 	last   wal.LSN           // of the last frame applied
 	joined bool              // a frame was applied that goes on where the log ended
+	cut    bool              // a frame was applied that truncates it
 	held   wal.LSN           // the journal's frames up to it were read back already
 	gap    finding.Verdict   // of what was lost since frames were last seen to follow each other
 	frames int64
@@ -138,6 +139,7 @@ func (r *run) applyTo(p *part, f *wal.Frame, now int64) error {
 		}
 	}
 	p.last = f.LSN
+	p.cut = p.cut || f.Type == wal.Truncated
 	if err := r.judge(p, r.bridge(p, f)); err != nil || p.stopped != nil {
 		return err
 	}
@@ -200,7 +202,7 @@ func (r *run) passLostBatch(p *part, l Loss) error {
 	}
 	if end := p.replay.End(); p.stopped == nil && end <= l.Last {
 		p.giveUp(wal.Batch, max(l.First, end), l.Last, l.Last-max(l.First, end)+1)
-		r.missing(p, l.Verdict, fmt.Errorf("offsets %d to %d are damaged in the journal and not in the partition log", end, l.Last))
+		r.missing(p, l.Verdict, fmt.Errorf(lostInJournal, end, l.Last))
 	}
 	return nil
 }
@@ -246,6 +248,9 @@ func (r *run) settle(p *part) error {
 		return nil
 	}
 	if err := r.passLost(p, ^wal.LSN(0), r.Checkpoint.Time); err != nil || p.stopped != nil {
+		return err
+	}
+	if err := r.passHeldLoss(p); err != nil || p.stopped != nil {
 		return err
 	}
 	if err := r.passUnnamed(p); err != nil || p.stopped != nil {

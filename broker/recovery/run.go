@@ -79,6 +79,7 @@ func (r *run) rebuild() error {
 		if err := r.settle(p); err != nil {
 			return err
 		}
+		p.nameLaterLoss()
 		if p.stopped != nil && p.State.Held != 0 {
 			p.evidence, p.heldUpTo = p.State.HeldFile, p.State.Held
 		}
