@@ -101,6 +101,9 @@ var causes = []cause{
 		repairPlan},
 	{"checkpoint-lost", corruptWith(finding.CheckpointLost, finding.CheckpointOld),
 		"No copy of the checkpoint can be used, and a founded node never starts without: it can be rebuilt from partition logs and journal.", repairPlan},
+	{"journal-older", has(finding.TailCut),
+		"wal/ is older than the partition logs (%s), and a start cuts their newer records: restore the newest wal/ if you have it; else move wal/ out of the " +
+			"directory, and a plan goes on with the partition logs.", ""},
 	{"journal-unusable", corruptWith(finding.JournalUnusable),
 		"Journal and checkpoint cannot be judged together.", "chronik wal verify {DIR}/wal"},
 	{"manifest-lost", func(f *finding.Finding) bool { return corrupt(f) && within(datadir.WalDir, finding.ManifestLost)(f) },

@@ -78,6 +78,9 @@ func TestCausesAreComplete(t *testing.T) {
 	if got := try(finding.Finding{Code: finding.NoSum, Verdict: finding.Notice, File: "topics/orders-0/" + log0}); got != "sums" {
 		t.Errorf("bytes without a sum are %s", got)
 	}
+	if got := try(finding.Finding{Code: finding.TailCut, Verdict: finding.Undecided, File: "topics/orders-0"}); got != "journal-older" {
+		t.Errorf("records behind an older journal are %s", got)
+	}
 	lost := finding.Finding{Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal", Next: "a command"}
 	for remedy, want := range map[finding.Remedy]string{finding.Examine: "segment-lost", finding.Rename: "renamed", finding.Restart: "journal-mended"} {
 		if lost.Remedy = remedy; try(lost) != want {

@@ -214,7 +214,7 @@ func (v *verifier) check(deep bool) (*recovery.Report, error) {
 		break
 	}
 	for i := range report.Partitions {
-		grown[report.Partitions[i].Name()] = report.Partitions[i].Replayed > 0
+		grown[report.Partitions[i].Name()] = report.Partitions[i].Replayed > 0 || report.Partitions[i].Code == finding.TailCut
 	}
 	v.grown, v.files, v.cleaned = grown, files, cleaned
 	return report, nil
@@ -273,6 +273,9 @@ func (t *Target) fromRecovery(p *recovery.PartitionReport) []finding.Finding {
 		f.Verdict = finding.Corrupt
 	case recovery.Uncertain:
 		f.Verdict = finding.Undecided
+		if p.Code == finding.TailCut { // nothing is damaged: these are the records that a start would cut
+			f.Next = fmt.Sprintf("chronik wal dump --topic %s --partition %d --offset %d- %s", quote(p.Topic), p.Partition, p.End, quote(t.Root))
+		}
 	default:
 		return nil
 	}

@@ -103,11 +103,18 @@ func (r *run) reportOf(p *part) (PartitionReport, error) {
 		return out, say(Released, datadir.Truncated, strings.Join(p.bridged, "; "), r.later())
 	case p.Adopted != nil && len(p.givenUp) > 0:
 		return out, say(Released, datadir.Truncated, p.Adopted.Doubt, r.next())
+	case p.outrun:
+		out.Code = finding.TailCut
+		err := r.reportRepairs(&out, datadir.Undecided)
+		if err == nil {
+			err = say(Uncertain, datadir.Undecided, p.uncertain, r.later())
+		}
+		return out, err
 	case p.uncertain != "":
 		out.Code = finding.PartitionUnsure
 		return out, say(Uncertain, datadir.Undecided, p.uncertain, r.later())
 	}
-	err := r.reportRepairs(&out)
+	err := r.reportRepairs(&out, datadir.Torn)
 	if p.Adopted != nil && out.Status == OK {
 		out.Status = Adopted
 	}
@@ -126,8 +133,8 @@ func (p *part) stoppedBy() finding.Code {
 	return finding.PartitionStopped
 }
 
-// reportRepairs puts what was taken from the other copy, or saved and cut, into the ledger.
-func (r *run) reportRepairs(out *PartitionReport) error {
+// reportRepairs puts what was taken from the other copy, or saved and cut, into the ledger; cut is the class of the latter.
+func (r *run) reportRepairs(out *PartitionReport, cut datadir.Class) error {
 	for i := range out.Findings {
 		f := &out.Findings[i]
 		first, last := f.offsets()
@@ -141,7 +148,7 @@ func (r *run) reportRepairs(out *PartitionReport) error {
 			out.Status = Repaired
 		case finding.BlockRestored:
 		case finding.TailCut:
-			i.Class = datadir.Torn
+			i.Class = cut
 		default:
 			continue // bytes that the page cache lost: written again
 		}

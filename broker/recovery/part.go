@@ -36,6 +36,7 @@ type part struct {
 	evidence string  // file with the frames of a stopped partition
 	heldUpTo wal.LSN // the last of them
 	goesOn   bool    // Policy Keep: its files go on after the journal's end
+	outrun   bool    // its files are newer than the journal
 	blind    bool    // damage that names nothing may have taken acknowledged records of it
 }
 
@@ -271,6 +272,7 @@ func (r *run) settle(p *part) error {
 		}
 		p.goesOn = n > 0 || p.Adopted != nil && p.replay.End() > 0
 	}
+	r.judgeOutrun(p)
 	end := p.replay.End()
 	if err := r.judge(p, p.bridgeEnd()); err != nil || p.stopped != nil {
 		return err
