@@ -137,6 +137,7 @@ func draft(o Options, verb func(*Draft) error) (*Plan, error) {
 	if err := d.prove(o.FS); err != nil {
 		return nil, fmt.Errorf("plan %s of %s: %w", o.Verb, o.Dir, err)
 	}
+	d.sayReplicas()
 	d.plan.finish()
 	return d.plan, nil
 }

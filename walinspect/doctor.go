@@ -35,6 +35,7 @@ type Problem struct {
 
 	first finding.Finding
 	lost  map[string]bool
+	alone bool // no other replica mends one of its findings
 }
 
 // Bounds of what is kept of one problem.
@@ -170,6 +171,7 @@ var causes = []cause{
 func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	d := &Diagnosis{Target: t.Path, Kind: t.Kind, Live: t.live, Verdict: finding.Notice}
 	groups := make([]*Problem, len(causes))
+	replicasMend := t.replicasMend()
 	take := func(f *finding.Finding) error {
 		d.Findings++
 		d.Verdict = d.Verdict.Graver(f.Verdict)
@@ -179,6 +181,7 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 					groups[i] = &Problem{Code: causes[i].code, Verdict: f.Verdict, first: *f, lost: map[string]bool{}}
 				}
 				groups[i].add(f)
+				groups[i].alone = groups[i].alone || !replicasMend(&causes[i], f)
 				break
 			}
 		}
@@ -192,6 +195,9 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	for i, p := range groups {
 		if p != nil {
 			t.explain(p, &causes[i])
+			if !p.alone {
+				t.leaveToReplicas(p)
+			}
 			d.Problems = append(d.Problems, *p)
 		}
 	}
