@@ -169,7 +169,7 @@ func (r *Replay) Apply(f *wal.Frame, now int64, damaged bool) error {
 	case wal.Batch, wal.Placed, wal.Rolled, wal.EpochBegun, wal.Gap:
 		err = r.grow(f, damaged)
 	case wal.Truncated:
-		if f.LSN != r.opt.CutLSN && f.First < r.st.End {
+		if f.LSN != r.opt.CutLSN {
 			err = r.truncate(f.First, f.LSN)
 		}
 		if r.start > r.st.End { // the truncation took the whole batch that holds the log start

@@ -134,7 +134,8 @@ func (r *Replay) cutPlace(to int64, lsn wal.LSN) (kept []SegmentState, cut int64
 
 // truncate cuts the model back, as the Truncated frame at an LSN says.
 func (r *Replay) truncate(to int64, lsn wal.LSN) error {
-	if to >= r.st.End {
+	// A cut at the model's end takes an empty segment away: the log went on in the one before it.
+	if emptied := to == r.st.active().Base && len(r.st.Segments) > 1; to >= r.st.End && !emptied {
 		return nil
 	}
 	if err := r.cur.finishTruncated(); err != nil {
@@ -149,7 +150,7 @@ func (r *Replay) truncate(to int64, lsn wal.LSN) error {
 		return r.damage(finding.FilesShort, r.dir, 0, "truncate to %d: %v", to, err)
 	}
 	if last := kept[len(kept)-1]; !r.opt.ReadOnly {
-		if err := r.sums.cut(segment.Log, last.Base, last.Size); err != nil {
+		if err := r.coverCut(last); err != nil {
 			return r.unread(filepath.Join(r.dir, logName(last.Base)), 0, fmt.Errorf("truncate to %d: %w", to, err))
 		}
 	}
@@ -164,6 +165,14 @@ func (r *Replay) truncate(to int64, lsn wal.LSN) error {
 	r.cur = cursor{r: r}
 	r.grown = true
 	return nil
+}
+
+// coverCut has chronik.sums cover what a truncation leaves of a segment. If the cleaner replaced it, the entries may be those of the file before.
+func (r *Replay) coverCut(s SegmentState) error {
+	if r.isReplaced(s.Base) && s.Size > 0 {
+		return r.sums.addFile(segment.Log, s.Base, 0, s.Size)
+	}
+	return r.sums.cut(segment.Log, s.Base, s.Size)
 }
 
 // finishTruncated hands over what is pending, so that the file holds the model before it is cut.
