@@ -106,6 +106,7 @@ func (h *history) differs(s state, got *seen) string {
 func (w *worker) compact(c *client) error {
 	before := c.log.Size()
 	err := c.log.Compact(partition.Cleaning{Now: w.node.now()})
+	c.h.cleanedTo = max(c.h.cleanedTo, c.log.LogEnd())
 	if c.log.Size() < before {
 		w.cleaned++
 	}

@@ -105,6 +105,7 @@ type history struct {
 	newest    map[byte]uint32    // the value asked for last, by key
 	replaced  map[uint32]bool    // values that were not the last asked for their key
 	truncated bool
+	cleanedTo int64 // the cleaner may have acted on markers below it; the worker's
 }
 
 // model is what a world was asked and what it promised. It may be used from several goroutines.

@@ -80,6 +80,9 @@ func (w *worker) step() error {
 		return w.create()
 	}
 	c := w.open[w.rng.IntN(len(w.open))]
+	if *flagChurn && w.rng.IntN(2) == 0 {
+		return w.churn(c)
+	}
 	if compacts(c.h.id.Topic) {
 		switch w.rng.IntN(24) {
 		case 0, 1:
@@ -385,7 +388,9 @@ func (w *worker) truncate(c *client) error {
 		return err
 	}
 	r := s.batches[len(s.batches)-1-w.rng.IntN(min(4, len(s.batches)))]
-	if r.base < s.start {
+	// A verdict that the cleaner has acted on cannot be taken back: records of the transaction are gone.
+	final := func(b record) bool { return b.txn >= aborts && b.base >= r.base && b.base < c.h.cleanedTo }
+	if r.base < s.start || slices.ContainsFunc(s.batches, final) {
 		return nil
 	}
 	e := &event{kind: evTruncate, to: r.base}
