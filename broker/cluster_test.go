@@ -56,7 +56,7 @@ func reserve(t *testing.T, ids ...int32) *members {
 		var l net.Listener
 		err := errors.New("not tried")
 		for try := 0; err != nil && try < 100; try++ { // below the ports that the kernel gives to clients: the node will want its own again
-			l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000)))
+			l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 25000+rand.IntN(3500)))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -97,7 +97,7 @@ func (m *member) start(begin string, others ...*member) {
 	listen := func() (net.Listener, error) {
 		at := m.address
 		if at == "" { // below the ports that the kernel gives to clients: the member will want its own again
-			at = fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000))
+			at = fmt.Sprint("127.0.0.1:", 28500+rand.IntN(3500))
 		}
 		return net.Listen("tcp", at)
 	}

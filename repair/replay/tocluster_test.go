@@ -41,7 +41,7 @@ func startBehind(t testing.TB, disk *vfs.Mem, port int, between func(*cluster, n
 	t.Helper()
 	n := openNode(t, disk, root, rand.New(rand.NewPCG(1, 9)))
 	listen := func() (net.Listener, error) {
-		at := cmp.Or(port, 10000+rand.IntN(20000)) // below those that the kernel gives to clients: the node will want it again
+		at := cmp.Or(port, 10000+rand.IntN(2000)) // below those that the kernel gives to clients: the node will want it again
 		return net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(at))
 	}
 	l, err := listen()
