@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -226,13 +227,18 @@ func TestThereAndBack(t *testing.T) {
 		format := "json"
 		if rapid.Bool().Draw(t, "yaml") {
 			var doc yaml.Node
+			body = bytes.ReplaceAll(body, []byte("\u0085"), []byte(`\u0085`))                      // which ends a line in YAML
 			if err := yaml.Unmarshal(fmt.Appendf(nil, `{"items":[%s]}`, body), &doc); err == nil { // JSON is YAML, but for control characters
 				plain(&doc)
 				text, err := yaml.Marshal(&doc)
 				if err != nil {
 					t.Fatal(err)
 				}
-				format, line = "yaml", string(text)
+				text = append(bytes.TrimSuffix(text, []byte("\n")), '\n')
+				var meant, said any // the library writes some blocks that it does not read
+				if doc.Decode(&meant) == nil && yaml.Unmarshal(text, &said) == nil && reflect.DeepEqual(meant, said) {
+					format, line = "yaml", strings.TrimSuffix(string(text), "\n")
+				}
 			}
 		}
 		r, err := NewReader(strings.NewReader(line+"\n"), ReadOptions{Format: format})

@@ -56,7 +56,7 @@ func (r *Reader) nextEntry() ([]byte, error) {
 		if y.ahead = nil; line == nil {
 			line, err = r.nextLine()
 		}
-		text := bytes.TrimLeft(line, " ")
+		text := bytes.TrimLeft(line, " \u2028\u2029") // YAML 1.1 ends lines with these, too, and does not indent empty ones
 		indent := len(line) - len(text)
 		empty := len(text) == 0 || text[0] == '#' // a comment, unless it is indented as text is
 		switch {
