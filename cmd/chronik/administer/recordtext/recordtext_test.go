@@ -191,7 +191,9 @@ func TestFormat(t *testing.T) {
 
 // plain lets the library choose how values are written.
 func plain(n *yaml.Node) {
-	n.Style = 0
+	if n.Value != "<<" { // which the library would write bare, where it means a merge
+		n.Style = 0
+	}
 	for _, child := range n.Content {
 		plain(child)
 	}
