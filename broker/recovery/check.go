@@ -86,6 +86,11 @@ func (p *part) outcome(r *PartitionReport) Outcome {
 		o.Files = p.State
 		return o
 	}
+	for _, t := range p.Truncated { // a cut that took an empty last segment away: the log went on in the one before it
+		if g, n := o.Files.Segments, len(o.Files.Segments)-1; n > 0 && g[n].Size == 0 && t.At != nil && t.At.Base == g[n-1].Base {
+			g[n-1].Size, o.Files.Segments = t.At.Size, g[:n]
+		}
+	}
 	for _, g := range p.replay.State().Segments {
 		i := slices.IndexFunc(o.Files.Segments, func(f partition.SegmentState) bool { return f.Base == g.Base })
 		if i >= 0 && i < len(o.Files.Segments)-1 { // the last one is not cleaned since, and may have grown
