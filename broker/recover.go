@@ -23,7 +23,9 @@ func (b *Broker) openLogs(founding bool) error {
 		FS: vfs.NewHandles(b.fs, b.openFiles), Pool: partition.NewPool(cfg.TailMemoryBytes()), Now: func() int64 { return time.Now().UnixMilli() },
 		Logger: b.logger, Incident: b.incident, Damaged: b.damagedLog, Others: &b.extents,
 	}
-	b.env.Placer = partition.NewPlacer(partition.PlacerOptions{FS: b.env.FS, Dir: b.dir.Path(datadir.TopicsDir), Behind: int(min(cfg.TailMemoryBytes()/64, 1<<20)), Fail: b.fail})
+	b.env.Placer = partition.NewPlacer(partition.PlacerOptions{
+		FS: b.env.FS, Dir: b.dir.Path(datadir.TopicsDir), Behind: int(min(cfg.TailMemoryBytes()/64, 1<<20)), Cached: !cfg.LogDirectIO(), Fail: b.fail,
+	})
 	began := time.Now()
 	result, err := b.boot(recovery.Options{
 		FS: b.fs, Dir: b.dir.Path(), DirID: b.dir.Identity().DirectoryID, Founding: founding, Env: b.env,

@@ -27,9 +27,10 @@ type placedBatch struct {
 
 // owed is what the files of a partition must hold beyond the checkpoint: the placed batches that were not cut, cleaned or deleted since.
 type owed struct {
-	after      wal.LSN // frames up to it are in the checkpoint
-	start, end int64   // of the log
-	held       bool    // the checkpoint has it as stopped
+	after      wal.LSN                  // frames up to it are in the checkpoint
+	start, end int64                    // of the log
+	held       bool                     // the checkpoint has it as stopped
+	segments   []partition.SegmentState // as the checkpoint has them
 	batches    []placedBatch
 	blocks     []partition.TailBlock // that a start writes again if a power loss tore them
 }
@@ -42,7 +43,7 @@ func (t *Target) owing() map[frameOf]*owed {
 	}
 	all := map[frameOf]*owed{}
 	for _, st := range c.Partitions {
-		all[frameOf{st.ID, st.Partition}] = &owed{after: st.LSN, start: st.LogStart, end: st.End, held: st.Held != 0}
+		all[frameOf{st.ID, st.Partition}] = &owed{after: st.LSN, start: st.LogStart, end: st.End, held: st.Held != 0, segments: st.Segments}
 	}
 	_, err := t.inspect(filepath.Join(t.Root, datadir.WalDir), wal.Journal, false, func(g *inspector.Group) error {
 		frames := slices.Clone(g.Frames)

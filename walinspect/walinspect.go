@@ -90,6 +90,8 @@ type Target struct {
 	names map[[16]byte]string
 
 	frames map[frameOf]struct{} // partitions that the journal, as far as it was dumped, has frames of
+
+	promises *promises // see logRoom; nil until it is asked
 }
 
 // Open recognises a path. Errors: vfs.ErrLocked if a node runs on the directory and Live is not set, ErrUnknown, and those of the disk.

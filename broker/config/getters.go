@@ -159,6 +159,11 @@ func (c *Config) JournalSegmentBytes() int64 { return c.number("chronik.journal.
 // JournalMaxBytes is the value of chronik.journal.max.bytes: it caps the journal, in bytes.
 func (c *Config) JournalMaxBytes() int64 { return c.number("chronik.journal.max.bytes") }
 
+// LogDirectIO is the value of chronik.log.direct.io: it says whether batches that are written once may bypass the page cache.
+func (c *Config) LogDirectIO() bool {
+	return strings.EqualFold(c.text("chronik.log.direct.io"), "true")
+}
+
 // JournalDirectIO is the value of chronik.journal.direct.io: it says whether the journal may bypass the page cache.
 func (c *Config) JournalDirectIO() bool {
 	return strings.EqualFold(c.text("chronik.journal.direct.io"), "true")

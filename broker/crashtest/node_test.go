@@ -44,6 +44,7 @@ type setup struct {
 	partition   partition.Config
 	plant       plant
 	placing     bool // batches of every size may be written to the partition's file only
+	cached      bool // and through the page cache
 	release     bool // boot as a repair does: what was held for a stopped partition is read back
 }
 
@@ -60,7 +61,8 @@ func draw(seed uint64) setup {
 	s.partition.SegmentBytes = 2048 << rng.IntN(5)
 	s.partition.IndexIntervalBytes = 512 << rng.IntN(4)
 	s.partition.RetentionBytes = int64(s.partition.SegmentBytes) * int64(2+rng.IntN(20))
-	s.placing = rng.IntN(3) > 0
+	way := rng.IntN(3)
+	s.placing, s.cached = way > 0, way == 2
 	return s
 }
 
@@ -68,7 +70,7 @@ func draw(seed uint64) setup {
 func (s setup) environment(fsys vfs.FS) *partition.Env {
 	env := &partition.Env{Now: now, Pool: partition.NewPool(s.tailLimit)}
 	if s.placing {
-		env.Placer = partition.NewPlacer(partition.PlacerOptions{FS: fsys, Dir: filepath.Join(root, datadir.TopicsDir), Append: 1, Behind: 1})
+		env.Placer = partition.NewPlacer(partition.PlacerOptions{FS: fsys, Dir: filepath.Join(root, datadir.TopicsDir), Append: 1, Behind: 1, Cached: s.cached})
 	}
 	return env
 }
@@ -85,7 +87,7 @@ func closeEnvironment(env *partition.Env) {
 func (s setup) vary(rng *rand.Rand) setup {
 	o := draw(rng.Uint64())
 	s.segmentSize, s.firstSize, s.spares, s.groupBytes, s.buffered = 64<<10<<rng.IntN(2), o.firstSize, o.spares, o.groupBytes, o.buffered
-	s.tailLimit, s.idle, s.placing = o.tailLimit, o.idle, o.placing
+	s.tailLimit, s.idle, s.placing, s.cached = o.tailLimit, o.idle, o.placing, o.cached
 	return s
 }
 

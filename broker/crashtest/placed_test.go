@@ -13,13 +13,14 @@ import (
 	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/wal"
+	"chronik.dev/chronik/walinspect"
 )
 
 // placedReference is the directory of a killed node, with batches that were written once after its last checkpoint. Its journal is sealed: else damage
 // to the last group could be a torn write.
 func placedReference(t *testing.T) (r *reference, batchSize int64) {
 	s := draw(1)
-	s.placing, s.spares, s.firstSize, s.tailLimit = true, -1, 4*wal.BlockSize, 1<<20
+	s.placing, s.cached, s.spares, s.firstSize, s.tailLimit = true, false, -1, 4*wal.BlockSize, 1<<20
 	s.partition.SegmentBytes = 1 << 20
 	must := func(err error) {
 		t.Helper()
@@ -95,5 +96,42 @@ func TestReferencePlaced(t *testing.T) {
 	t.Logf("%d named in batches that were written once, %d proven harmless", alone.Load(), harmless.Load())
 	if alone.Load() == 0 {
 		t.Error("no batch was hit that the journal lacks")
+	}
+}
+
+// TestRoomIsNoDamage: the zeros behind the last batch of a killed node are not shown as damage; zeros where the journal names a batch are.
+func TestRoomIsNoDamage(t *testing.T) {
+	r, size := placedReference(t)
+	name := root + "/topics/t0-0/00000000000000000000.log"
+	dump := func() *walinspect.DumpSummary {
+		t.Helper()
+		target, err := walinspect.Open(walinspect.Options{FS: r.disk, Path: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		sum, err := target.Dump(&walinspect.Filter{}, func(*walinspect.Item) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return sum
+	}
+	raw, err := r.disk.Bytes(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw = append(raw, make([]byte, vfs.Block-len(raw)%vfs.Block)...) // batches of the journal may have used the room up
+	if err := r.disk.SetBytes(name, raw); err != nil {
+		t.Fatal(err)
+	}
+	sum := dump()
+	if sum.Damaged > 0 || sum.Batches == 0 {
+		t.Fatalf("before any damage: %+v", sum)
+	}
+	clear(raw[(sum.Batches-4)*size:])
+	if err := r.disk.SetBytes(name, raw); err != nil {
+		t.Fatal(err)
+	}
+	if sum = dump(); sum.Damaged != 1 {
+		t.Fatalf("with zeros in place of the last batches: %+v", sum)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -261,12 +262,27 @@ func (f *finder) segment(base int64, last bool) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		at = info.Size()
+		if at < promised || !f.rolledAt(path, at, info.Size()) {
+			at = info.Size()
+		}
 	}
 	if at < promised {
 		f.found.Proof, f.found.Short = Shorter, f.found.Short+promised-at
 	}
 	return at, nil
+}
+
+// rolledAt says whether a file has only room from pos on, and the next segment begins with the next offset: a power loss undid the cut of a roll.
+func (f *finder) rolledAt(path string, pos, size int64) bool {
+	if there, _ := vfs.Exists(f.fs, filepath.Join(f.dir, logName(f.next))); !there || pos == 0 || pos == size {
+		return false
+	}
+	file, err := f.fs.OpenFile(path, os.O_RDONLY)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return segment.RoomAt(file, pos, size) == pos
 }
 
 func (f *finder) batch(h *batch.Header, raw []byte) {

@@ -77,13 +77,13 @@ func (l *Log) Checkpoint(idle wal.LSN) (st State, ok bool, err error) {
 	return st, true, nil
 }
 
-// writeDerived writes what follows from the batches of the files and is in memory only: index entries and sums. io is held.
+// writeDerived writes what follows from the batches of the files and is in memory only: index entries, sums, and where the active file ends. io is held.
 func (l *Log) writeDerived() error {
 	l.mu.Lock()
 	active, dirty := l.segs[len(l.segs)-1], l.dirty
 	l.mu.Unlock()
 	if dirty {
-		if err := active.WriteIndexes(); err != nil {
+		if err := errors.Join(active.GiveRoomBack(), active.WriteIndexes()); err != nil {
 			return err
 		}
 	}

@@ -191,7 +191,7 @@ func (c *cursor) diverge(differs int64) error {
 		return nil
 	}
 	// A file that ends inside what the journal has next is an interrupted write: nothing in it is worth saving.
-	return c.cut(finding.Rewritten, c.disk-c.done() == differs-int64(whole), inJournal)
+	return c.cut(finding.Rewritten, c.used()-c.done() <= differs-int64(whole), inJournal)
 }
 
 // cut saves the file's bytes past the model's end in evidence/, unless they are worthless, and cuts the file there.
@@ -242,7 +242,10 @@ func (c *cursor) next() ([]byte, batch.Header, error) {
 	return raw, h, nil
 }
 
-func (c *cursor) atEnd() bool { return !c.writing && c.pos >= c.disk }
+func (c *cursor) atEnd() bool { return !c.writing && c.pos >= c.used() }
+
+// used is the size of the file without the room at its end.
+func (c *cursor) used() int64 { return segment.RoomAt(c.file, c.done(), c.disk) }
 
 // finish hands everything over and cuts what the file holds past the model's end; sealed segments get their final indexes.
 func (c *cursor) finish(seal bool) error {
@@ -253,7 +256,7 @@ func (c *cursor) finish(seal bool) error {
 		return err
 	}
 	if !c.writing && c.disk > c.pos {
-		if err := c.cut(finding.TailCut, false, "neither the checkpoint nor the journal knows these bytes"); err != nil {
+		if err := c.cut(finding.TailCut, c.atEnd(), "neither the checkpoint nor the journal knows these bytes"); err != nil {
 			return err
 		}
 	}

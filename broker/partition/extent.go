@@ -23,6 +23,7 @@ func (l *Log) Extent(r ReadRequest) *segment.Extent {
 	if err != nil || r.Offset >= min(upTo, flushed) {
 		return nil
 	}
+	l.keepCached()
 	i, replicated := segmentOf(segs, r.Offset), l.cfg.Load().Replicated
 	req := segment.ReadRequest{Bounds: l.bounds(segs, i, start, flushed), Offset: r.Offset, UpTo: upTo, MaxBytes: r.MaxBytes}
 	return segs[i].Extent(req, func(h *batch.Header, pos int64) bool {

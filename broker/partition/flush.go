@@ -93,7 +93,7 @@ func (l *Log) nextWork(to limit) (work, bool) {
 		return work{}, false
 	}
 	c.hold()
-	w.chunk, w.data, w.batches, w.end = c, c.buf[c.batches[c.flushed].from:c.batches[n-1].to], n, c.batches[n-1].last+1
+	w.chunk, w.data, w.batches, w.end = c, c.bytes(c.flushed, n), n, c.batches[n-1].last+1
 	w.aborted = l.producers.Aborted(w.end)
 	return w, true
 }

@@ -75,7 +75,8 @@ type Log struct {
 
 	producedRecords, producedBytes uint64 // of clients, acknowledged
 	fetchedRecords, fetchedBytes   atomic.Uint64
-	unsendable                     atomic.Bool // see SendFailed
+	unsendable                     atomic.Bool  // see SendFailed
+	cachedUntil                    atomic.Int64 // see cachedFor
 
 	abortedBase    int64           // segment whose .txnindex was written last; under io, as the next
 	abortedSize    int64           // bytes of it that are right, -1 unknown
@@ -102,6 +103,7 @@ type Log struct {
 	voidSums   bool    // chronik.sums has entries of files that were replaced
 	unsettled  bool    // segments were cut or replaced since: the cleaner waits for the next one
 	lastBlock  []byte  // bytes of the last of segs from its last block boundary on
+	noDirect   bool    // its file system takes no direct writes
 	sums       sums
 }
 

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"cmp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,7 @@ import (
 // never acknowledged. A run is placed only behind what the file already has. The last block of a run, which the next write touches again, is in the journal too.
 type Placer struct {
 	o       PlacerOptions
+	direct  *vfs.DirectWriter // nil: everything goes through the page cache
 	done    chan struct{}
 	total   atomic.Int64 // bytes placed
 	settled atomic.Int64 // of them, those that the last checkpoint includes
@@ -45,6 +47,7 @@ type PlacerOptions struct {
 	Dir    string      // the topics/ directory
 	Append int         // bytes from which an append is large; default 12 KiB
 	Behind int         // bytes of large appends that the journal takes before the next ones wait; default 1 MiB
+	Cached bool        // write through the page cache even what nobody reads
 	Fail   func(error) // a sync failed: the process must not go on
 }
 
@@ -118,6 +121,10 @@ func (p *Placer) landed(size int) {
 
 func (p *Placer) run() {
 	defer close(p.done)
+	if !p.o.Cached {
+		p.direct = vfs.NewDirectWriter(p.o.FS)
+		defer p.direct.Close()
+	}
 	for {
 		logs, may := p.next()
 		if len(logs) == 0 {
@@ -143,12 +150,7 @@ func (p *Placer) next() (logs []*Log, may bool) {
 
 // round writes and syncs what waits, or hands it to the journal.
 func (p *Placer) round(logs []*Log, may bool) {
-	var runs []*stretch
-	for _, l := range logs {
-		if r := l.gather(p.o.Append, may); r != nil {
-			runs = append(runs, r)
-		}
-	}
+	runs := p.write(logs, may)
 	if len(runs) == 0 {
 		return
 	}
@@ -178,6 +180,20 @@ func (p *Placer) round(logs []*Log, may bool) {
 		p.landedAt = time.Now()
 		p.mu.Unlock()
 	}
+}
+
+// write returns the stretches that the files have got.
+func (p *Placer) write(logs []*Log, may bool) (runs []*stretch) {
+	for _, l := range logs {
+		if r := l.gather(p.o.Append, may); r != nil {
+			r.write(p.direct)
+			runs = append(runs, r)
+		}
+	}
+	if p.direct != nil {
+		p.direct.Flush()
+	}
+	return slices.DeleteFunc(runs, func(r *stretch) bool { return !r.written })
 }
 
 // syncRound makes what a round wrote durable. UnsyncedFile stays until the next checkpoint.

@@ -101,6 +101,7 @@ func TestPlacedDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	whole = whole[:l.segs[0].Size()]
 	first := len(whole) / 3
 	for at := 0; at < len(whole); at += 13 {
 		bad := slices.Clone(whole)
@@ -232,5 +233,49 @@ func TestPlacedWithoutDescriptors(t *testing.T) {
 	}
 	if again, _ := r.reopen(State{}, cfg); len(values(t, again)) != 3 {
 		t.Fatal("records are missing after a start")
+	}
+}
+
+// TestPlacedRoom: zeros follow what was written past the page cache, until a start or a checkpoint. A partition that is read from its files is written through the
+// cache, as is one whose file system knows no other way.
+func TestPlacedRoom(t *testing.T) {
+	r, l, cfg := placing(t)
+	room := func() int64 {
+		t.Helper()
+		err := l.Flush()
+		size, other := l.segs[0].FileSize()
+		if err != nil || other != nil {
+			t.Fatal(err, other)
+		}
+		return size - l.segs[0].Size()
+	}
+	place := func() {
+		for before := r.env.Placer.Placed(); r.env.Placer.Placed() == before; {
+			r.settle(r.behind(l, large("a"), large("b")), 3)
+		}
+	}
+	if place(); room() == 0 {
+		t.Fatal("no room behind a direct write")
+	}
+	if _, _, err := l.Checkpoint(0); err != nil || room() != 0 {
+		t.Fatalf("%d bytes of room after a checkpoint, %v", room(), err)
+	}
+	values(t, l)
+	if place(); room() != 0 {
+		t.Fatal("a partition that is read was written past the cache")
+	}
+
+	r, l, _ = placing(t)
+	r.fs.SetDirect(false)
+	if place(); room() != 0 {
+		t.Fatal("room without direct writes")
+	}
+
+	r, l, _ = placing(t)
+	place()
+	want := values(t, l)
+	l, rp := r.reopen(State{}, cfg)
+	if !slices.Equal(values(t, l), want) || len(rp.Findings()) > 0 || room() != 0 {
+		t.Fatalf("after a start: %d bytes of room, found %v", room(), rp.Findings())
 	}
 }

@@ -243,3 +243,6 @@ func (c *chunk) room() int { return cap(c.buf) - len(c.buf) }
 
 // end is the offset after the last batch.
 func (c *chunk) end() int64 { return c.batches[len(c.batches)-1].last + 1 }
+
+// bytes are those of the batches from one index up to another.
+func (c *chunk) bytes(from, to int) []byte { return c.buf[c.batches[from].from:c.batches[to-1].to] }

@@ -37,6 +37,7 @@ func (l *Log) Read(r ReadRequest) ([]byte, error) {
 			return l.readTail(r, upTo), nil // unlocks
 		}
 		l.mu.Unlock()
+		l.keepCached()
 		out, next, err := l.readFiles(r)
 		if l.explains(err) {
 			continue
@@ -117,7 +118,7 @@ func (l *Log) readTail(r ReadRequest, upTo int64) []byte {
 		}
 		if n > first {
 			c.hold()
-			pieces = append(pieces, piece{c, c.buf[c.batches[first].from:c.batches[n-1].to]})
+			pieces = append(pieces, piece{c, c.bytes(first, n)})
 			total += size
 		}
 		if n < len(c.batches) {

@@ -69,6 +69,10 @@ type Segment struct {
 	hints  [4]hint // where recent reads ended
 	turn   int
 
+	// Of the goroutine that appends; both are 0 while the .log is known to end at size.
+	placedTo int64 // where the last batch ends that was placed
+	room     int64 // the length that the .log was given ahead of its batches
+
 	proving sync.Mutex // one walk for the proof at a time; taken before mu
 }
 
@@ -302,10 +306,13 @@ func (s *Segment) Cut() error {
 		return err
 	}
 	have, err := f.Size()
-	if err != nil || have == s.Size() {
-		return err
+	if err == nil && have != s.Size() {
+		err = f.Truncate(s.Size())
 	}
-	return f.Truncate(s.Size())
+	if err == nil {
+		s.placedTo, s.room = 0, 0
+	}
+	return err
 }
 
 // Truncate removes every batch that holds offset or a later one.

@@ -24,6 +24,7 @@ type VerifyOptions struct {
 	IndexIntervalBytes int32     // for Exact
 	DecompressLimit    int       // for Deep: bytes of one batch; 0 means 128 MiB
 	Sums               *SumCheck // learns what its entries of this .log need, from the same reading; may be nil
+	Room               *Room     // nil: zeros at the end are damage, unless the log is Apache Kafka's
 	// Batch is called for every good batch if it is set; raw is valid during the call only. Its error ends Verify.
 	Batch func(pos int64, h batch.Header, raw []byte) error
 }
@@ -112,6 +113,10 @@ func (v *verifier) walk(w *window) error {
 			}
 			pos += int64(h.Size())
 			continue
+		}
+		if _, bad := err.(*Error); bad && v.o.Room.Begins(w.f, pos, w.end) {
+			w.end = pos
+			return nil
 		}
 		if v.o.Kafka && w.zeros(pos) {
 			v.report(finding.Finding{Code: finding.Room, Verdict: finding.Notice, File: v.log, Offset: pos, Length: w.end - pos, Record: "room",

@@ -58,6 +58,8 @@ func (p *Handles) openToSend(name string, off, length int64) *os.File {
 	return OpenToSend(p.FS, name, off, length)
 }
 
+func (p *Handles) newQueue() queue { return newQueue(p.FS) }
+
 // handle is a file of Handles.
 type handle struct {
 	pool *Handles

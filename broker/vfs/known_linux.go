@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -34,10 +35,23 @@ func syncfsTellsAll(magic int64, release string) bool {
 // tellsAll is syncfsTellsAll for an open file.
 func tellsAll(f *os.File) bool {
 	var st unix.Statfs_t
-	var host unix.Utsname
 	err := control(f, func(fd int) error { return unix.Fstatfs(fd, &st) })
-	return err == nil && unix.Uname(&host) == nil && syncfsTellsAll(int64(st.Type), unix.ByteSliceToString(host.Release[:]))
+	return err == nil && syncfsTellsAll(int64(st.Type), kernelRelease())
 }
+
+// mixesDirect says whether a file may be written past the page cache, read through it and synced by syncfs(2). ext4 and XFS drop cached pages before and
+// after such a write. Btrfs would no longer compress the file.
+func mixesDirect(fd int) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(fd, &st) == nil && int64(st.Type) != unix.BTRFS_SUPER_MAGIC && syncfsTellsAll(int64(st.Type), kernelRelease())
+}
+
+// kernelRelease is empty if the system does not tell it.
+var kernelRelease = sync.OnceValue(func() string {
+	var host unix.Utsname
+	_ = unix.Uname(&host)
+	return unix.ByteSliceToString(host.Release[:])
+})
 
 // Caveat returns what an operator should know of the file system that holds a directory of the host, and what to do about it; empty if nothing.
 func Caveat(dir string) (what, next string) {

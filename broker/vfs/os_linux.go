@@ -23,24 +23,27 @@ func hostFlags(name string, flag int) (flags int, dsync bool, err error) {
 	return flags, false, nil
 }
 
-// control runs op on the descriptor, repeating it while a signal interrupts it.
+// control runs op on the descriptor, uninterrupted.
 func control(f *os.File, op func(fd int) error) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return err
 	}
 	var opErr error
-	err = conn.Control(func(fd uintptr) {
-		for {
-			if opErr = op(int(fd)); opErr != unix.EINTR {
-				return
-			}
-		}
-	})
+	err = conn.Control(func(fd uintptr) { opErr = uninterrupted(func() error { return op(int(fd)) }) })
 	if err != nil {
 		return err
 	}
 	return opErr
+}
+
+// uninterrupted repeats op while a signal interrupts it.
+func uninterrupted(op func() error) error {
+	for {
+		if err := op(); err != unix.EINTR {
+			return err
+		}
+	}
 }
 
 // clone is FICLONE of ioctl_ficlone(2).

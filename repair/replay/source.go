@@ -273,7 +273,10 @@ func (s *source) scanFrom(path string, base, from int64, next *int64, fn func(h 
 		return fn(&h, raw)
 	})
 	var bad *segment.Error
-	if errors.As(err, &bad) || errors.Is(err, gap) {
+	if errors.As(err, &bad) && segment.RoomAt(f, bad.Offset, size) == bad.Offset {
+		return true, nil
+	}
+	if bad != nil || errors.Is(err, gap) {
 		return false, nil // an interrupted write: the journal has it
 	}
 	return err == nil, err

@@ -1,0 +1,41 @@
+package segment
+
+import (
+	"bytes"
+	"io"
+
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// Room says where a .log file may end in the zeros that PlaceDirect leaves.
+type Room struct {
+	From    int64 // up to here batches are promised
+	Filling bool  // a node is writing: what is no batch behind From is not there yet
+}
+
+// RoomAt returns where the zeros begin that end a .log file of size bytes, not before from. It is size if they are no room, which ends with a block. What cannot be
+// read is not taken for zeros.
+func RoomAt(f io.ReaderAt, from, size int64) int64 {
+	if size%vfs.Block != 0 {
+		return size
+	}
+	pooled := compareBuffers.Get().(*[64 << 10]byte)
+	defer compareBuffers.Put(pooled)
+	for size > from {
+		b := pooled[:min(int64(len(pooled)), size-from)]
+		at := size - int64(len(b))
+		if n, _ := f.ReadAt(b, at); n < len(b) {
+			break
+		}
+		if bytes.Count(b, []byte{0}) < len(b) {
+			return at + int64(len(bytes.TrimRight(b, "\x00")))
+		}
+		size = at
+	}
+	return size
+}
+
+// Begins says whether the room of a file of size bytes begins at pos, where no batch does. A nil Room begins nowhere.
+func (r *Room) Begins(f io.ReaderAt, pos, size int64) bool {
+	return r != nil && pos >= r.From && (r.Filling || RoomAt(f, pos, size) == pos)
+}

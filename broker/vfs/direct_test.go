@@ -1,0 +1,51 @@
+package vfs
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"testing"
+)
+
+// More files and bytes than go at once arrive whole, over pages that a reader had cached; a write that fails does so alone.
+func TestDirectWriter(t *testing.T) {
+	for name, fsys := range map[string]FS{"the system's queue": NewHandles(OS, 4), "in turn": NewFaulty(OS)} {
+		t.Run(name, func(t *testing.T) {
+			dir, w := t.TempDir(), NewDirectWriter(fsys)
+			defer w.Close()
+			want, errs := map[string][]byte{}, map[string]error{}
+			missing := filepath.Join(dir, "missing")
+			w.Add(DirectWrite{Name: missing, Parts: [][]byte{{1}}}, func(err error) { errs[missing] = err })
+			for i := range 2 * directFiles {
+				name, size := filepath.Join(dir, strconv.Itoa(i)), 2*Block+i*128
+				if i == 3 {
+					size += 2 * directBytes
+				}
+				content := make([]byte, size/Block*Block+3*Block)
+				_, _ = rand.Read(content[:Block])
+				if err := WriteFile(OS, name, content[:2*Block]); err != nil {
+					t.Fatal(err)
+				}
+				_, _ = rand.Read(content[Block:size])
+				want[name], errs[name] = content, errors.New("no answer")
+				parts := [][]byte{nil, content[Block : Block+7], content[Block+7 : size]}
+				w.Add(DirectWrite{Name: name, Off: Block, Parts: parts, Grow: int64(len(content))}, func(err error) { errs[name] = err })
+			}
+			w.Flush()
+			for name, content := range want {
+				if errors.Is(errs[name], ErrDirect) {
+					t.Skip(errs[name])
+				}
+				if got, err := ReadFile(OS, name, 1<<30); err != nil || errs[name] != nil || !bytes.Equal(got, content) {
+					t.Fatalf("%s is not what was written: %v, %v", name, errs[name], err)
+				}
+			}
+			if !errors.Is(errs[missing], fs.ErrNotExist) {
+				t.Fatalf("a file that is not there: %v", errs[missing])
+			}
+		})
+	}
+}

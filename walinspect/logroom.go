@@ -1,0 +1,50 @@
+package walinspect
+
+import (
+	"path/filepath"
+	"sync"
+
+	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/segment"
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// promises say how far the files of a data directory must hold batches.
+type promises struct {
+	checkpoint *partition.Checkpoint
+	owing      func() map[frameOf]*owed
+}
+
+// logRoom says from where on a .log file may have the zeros that a node keeps ahead of large batches: behind all that checkpoint and journal promise of it. nil: nowhere.
+// It is for one goroutine.
+func (t *Target) logRoom(path string) *segment.Room {
+	if info, err := t.fs.Stat(path); err != nil || !t.live && (info.Size() == 0 || info.Size()%vfs.Block != 0) {
+		return nil
+	}
+	if t.promises == nil {
+		t.promises = &promises{t.checkpoint(), sync.OnceValue(t.owing)}
+	}
+	c, dir := t.promises.checkpoint, filepath.Dir(path)
+	id, err := partition.TopicID(t.fs, dir)
+	if c == nil || !c.Placing || err != nil {
+		return nil
+	}
+	_, number, _ := partitionName(filepath.Base(dir))
+	_, base, _ := segment.ParseName(filepath.Base(path))
+	o := t.promises.owing()[frameOf{id, number}]
+	if o == nil || o.held {
+		return nil
+	}
+	room := &segment.Room{Filling: t.live}
+	for _, s := range o.segments {
+		if s.Base == base {
+			room.From = s.Size
+		}
+	}
+	for _, b := range o.batches {
+		if b.Base == base {
+			room.From = max(room.From, b.Pos+int64(b.Size))
+		}
+	}
+	return room
+}
