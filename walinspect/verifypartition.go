@@ -234,9 +234,12 @@ func (v *verifier) merged(p *place, base int64) bool {
 // saysAll says whether a finding is about a .txnindex that says all that the batches give, though it is missing, or goes on behind that: what a crash left there, a start takes
 // out, and one that says nothing need not be there.
 func (v *verifier) saysAll(p *place, f *finding.Finding) bool {
-	kind, _, _ := segment.ParseName(f.File)
+	kind, base, _ := segment.ParseName(f.File)
 	if kind != segment.TxnIndex || p.unsaid == nil || p.unsaid[f.File] {
 		return false
+	}
+	if v.mayHaveGrown(p) && p.listed(base) == len(p.state.Segments)-1 && has(finding.FileShort, finding.BadSum)(f) {
+		return true // the sum of a later entry reached the disk before the entry
 	}
 	return f.Code == finding.FileMissing || v.mayHaveGrown(p) && has(finding.Truncated, finding.BadOffset, finding.BadVersion)(f)
 }
