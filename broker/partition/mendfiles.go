@@ -100,7 +100,8 @@ func (m *mender) read(r *remnant, epoch int32) (int32, error) {
 		r.end, r.size, epoch = h.LastOffset()+1, pos+int64(len(raw)), h.LeaderEpoch
 		return nil
 	})
-	if differs && (err == nil || errors.Is(err, errNoBatch)) { // no other checksum covers offsets and leader epochs: any batch may be the wrong one
+	ends := err == nil || r.size >= covered && segment.RoomAt(f, r.size, size) == r.size
+	if differs && (ends || errors.Is(err, errNoBatch)) { // no other checksum covers offsets and leader epochs: any batch may be the wrong one
 		*r = remnant{base: r.base, end: r.base}
 		return before, nil
 	}

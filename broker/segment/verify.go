@@ -124,6 +124,9 @@ func (v *verifier) walk(w *window) error {
 			w.end = pos
 			return nil
 		}
+		if bad, ok := err.(*Error); ok && v.o.Size < 0 && v.o.Room == nil && RoomAt(w.f, pos, w.end) == pos {
+			bad.Detail, bad.Err = "only zeros follow: room that a node kept for large batches, or batches that are lost", nil
+		}
 		to, err := v.skip(w, pos, &h, err)
 		if err != nil {
 			return err
