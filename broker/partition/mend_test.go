@@ -64,6 +64,8 @@ func flip(b []byte, at int) []byte {
 	return b
 }
 
+func withRoom(b []byte) []byte { return slices.Concat(b, make([]byte, blockSize-len(b)%blockSize)) }
+
 // harms are ways to damage the files of a log; data reads one of them.
 var harms = map[string]struct {
 	harm     func(fs *vfs.Mem, files []string, data func(int) []byte) error
@@ -74,6 +76,14 @@ var harms = map[string]struct {
 	"a leader epoch": {func(fs *vfs.Mem, f []string, d func(int) []byte) error { return fs.SetBytes(f[2], flip(d(2), 15)) }, 1},
 	"the last's start": {func(fs *vfs.Mem, f []string, d func(int) []byte) error {
 		return fs.SetBytes(f[len(f)-1], flip(d(len(f)-1), 80))
+	}, 1},
+	"room": {func(fs *vfs.Mem, f []string, d func(int) []byte) error {
+		return errors.Join(fs.SetBytes(f[1], withRoom(d(1))), fs.SetBytes(f[len(f)-1], withRoom(d(len(f)-1))))
+	}, 1},
+	"a likely epoch, and room": {func(fs *vfs.Mem, f []string, d func(int) []byte) error {
+		b := withRoom(d(0))
+		b[15]--
+		return fs.SetBytes(f[0], b)
 	}, 1},
 	"a cut":       {func(fs *vfs.Mem, f []string, d func(int) []byte) error { return fs.SetBytes(f[1], d(1)[:600]) }, 1},
 	"a lost file": {func(fs *vfs.Mem, f []string, _ func(int) []byte) error { return fs.Remove(f[3]) }, 1},
