@@ -128,7 +128,7 @@ func TestCost(t *testing.T) {
 	}
 	for before := 0; before != m.disk.Count(0); { // and has done so
 		before = m.disk.Count(0)
-		time.Sleep(2 * time.Second) // one sync of a busy disk looks like rest
+		time.Sleep(100 * time.Millisecond)
 	}
 
 	const n = 200
