@@ -2,7 +2,6 @@ package walinspect
 
 import (
 	"path/filepath"
-	"sync"
 
 	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/datadir"
@@ -30,13 +29,12 @@ type dumper struct {
 	filter *Filter
 	emit   func(*Item) error
 	sum    DumpSummary
-	owing  func() map[frameOf]*owed // reads the journal when it is first asked
 }
 
 // Dump shows what is in the target's files, in the order of the files: of a data directory the journal, then the partition logs. It goes on
 // past damage, which is shown too. An error of emit ends it.
 func (t *Target) Dump(filter *Filter, emit func(*Item) error) (*DumpSummary, error) {
-	d := &dumper{t: t, filter: filter, emit: emit, owing: sync.OnceValue(t.owing), sum: DumpSummary{Target: t.Path, Kind: t.Kind}}
+	d := &dumper{t: t, filter: filter, emit: emit, sum: DumpSummary{Target: t.Path, Kind: t.Kind}}
 	err := d.run()
 	d.sum.Bytes = t.fs.done.Load()
 	return &d.sum, err

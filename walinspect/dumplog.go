@@ -62,7 +62,7 @@ func (d *dumper) logFile(path string) error {
 		}
 	}
 	_, err := segment.Verify(d.t.fs, dir, base, segment.VerifyOptions{
-		Size: -1, Kafka: d.t.Kafka, Room: d.t.logRoom(path),
+		Size: -1, Kafka: d.t.Kafka, Room: d.t.logRoom(path, -1),
 		Batch: func(pos int64, h batch.Header, raw []byte) error {
 			if failed != nil {
 				return failed

@@ -12,26 +12,37 @@ import (
 // promises say how far the files of a data directory must hold batches.
 type promises struct {
 	checkpoint *partition.Checkpoint
-	owing      func() map[frameOf]*owed
+	owing      func() map[frameOf]*owed // reads the journal when it is first asked
 }
 
-// logRoom says from where on a .log file may have the zeros that a node keeps ahead of large batches: behind all that checkpoint and journal promise of it. nil: nowhere.
-// It is for one goroutine.
-func (t *Target) logRoom(path string) *segment.Room {
-	if info, err := t.fs.Stat(path); err != nil || !t.live && (info.Size() == 0 || info.Size()%vfs.Block != 0) {
-		return nil
-	}
+// promised reads the checkpoint when it is first asked. It is for one goroutine.
+func (t *Target) promised() *promises {
 	if t.promises == nil {
 		t.promises = &promises{t.checkpoint(), sync.OnceValue(t.owing)}
 	}
-	c, dir := t.promises.checkpoint, filepath.Dir(path)
+	return t.promises
+}
+
+// logRoom says from where on a .log file may have the zeros that a node keeps ahead of large batches: behind all that checkpoint and journal promise of it. nil: nowhere.
+// size is how much of the file is read, -1 all; a size that is known ends with a batch.
+func (t *Target) logRoom(path string, size int64) *segment.Room {
+	if size >= 0 {
+		return nil
+	}
+	if info, err := t.fs.Stat(path); err != nil || !t.live && (info.Size() == 0 || info.Size()%vfs.Block != 0) {
+		return nil
+	}
+	if c := t.promised().checkpoint; c == nil || !c.Placing {
+		return nil
+	}
+	dir := filepath.Dir(path)
 	id, err := partition.TopicID(t.fs, dir)
-	if c == nil || !c.Placing || err != nil {
+	if err != nil {
 		return nil
 	}
 	_, number, _ := partitionName(filepath.Base(dir))
 	_, base, _ := segment.ParseName(filepath.Base(path))
-	o := t.promises.owing()[frameOf{id, number}]
+	o := t.promised().owing()[frameOf{id, number}]
 	if o == nil || o.held {
 		return nil
 	}

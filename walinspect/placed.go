@@ -106,7 +106,7 @@ func (o *owed) add(f *wal.Frame) {
 
 // placedDamage says what is wrong with the batch of a Placed frame that its file does not give; nothing if the file need not have it any more.
 func (d *dumper) placedDamage(f *wal.Frame) string {
-	t, o := d.t, d.owing()[frameOf{f.ID, f.Partition}]
+	t, o := d.t, d.t.promised().owing()[frameOf{f.ID, f.Partition}]
 	if o == nil || t.names[f.ID] == "" || t.live && !o.held { // a running node changes files after the journal was read
 		return ""
 	}

@@ -122,7 +122,7 @@ func (r *replica) batches() iter.Seq2[batch.Header, []byte] {
 			if r.state != nil {
 				size = (&place{state: r.state}).sizeOf(base)
 			}
-			room := r.t.logRoom(filepath.Join(r.dir, segment.Log.Name(base)))
+			room := r.t.logRoom(filepath.Join(r.dir, segment.Log.Name(base)), size)
 			_, err := segment.Verify(r.t.fs, r.dir, base, segment.VerifyOptions{Size: size, Kafka: r.t.Kafka, Room: room, Batch: func(_ int64, h batch.Header, raw []byte) error {
 				if !yield(h, raw) {
 					return errStopped

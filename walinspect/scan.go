@@ -267,7 +267,7 @@ func (s *scanner) partitionFile(path string, kind segment.Kind, base, size int64
 // rangeOf finds a partition segment's offsets and times: the first batch begins it, the next segment ends it, and where there is none the
 // headers are followed to the end. The records are not read.
 func (s *scanner) rangeOf(e *Entry, f vfs.File, path string, base, size int64) error {
-	room := s.t.logRoom(path)
+	room := s.t.logRoom(path, -1)
 	first, err := s.header(f, 0)
 	if err != nil && room.Begins(f, 0, size) {
 		return nil

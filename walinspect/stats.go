@@ -326,7 +326,7 @@ func (s *stats) file(p *place, base, size, from int64) error {
 	name := segment.Log.Name(base)
 	path := filepath.Join(p.dir, name)
 	_, err := segment.Verify(s.t.fs, p.dir, base, segment.VerifyOptions{
-		Size: size, Kafka: s.t.Kafka, Room: s.t.logRoom(path),
+		Size: size, Kafka: s.t.Kafka, Room: s.t.logRoom(path, size),
 		Batch: func(pos int64, h batch.Header, raw []byte) error {
 			if h.LastOffset() < from {
 				return nil

@@ -91,7 +91,7 @@ type Target struct {
 
 	frames map[frameOf]struct{} // partitions that the journal, as far as it was dumped, has frames of
 
-	promises *promises // see logRoom; nil until it is asked
+	promises *promises // see promised; nil until it is asked
 }
 
 // Open recognises a path. Errors: vfs.ErrLocked if a node runs on the directory and Live is not set, ErrUnknown, and those of the disk.

@@ -274,7 +274,10 @@ func (f *finder) segment(base int64, last bool) (int64, error) {
 
 // rolledAt says whether a file has only room from pos on, and the next segment begins with the next offset: a power loss undid the cut of a roll.
 func (f *finder) rolledAt(path string, pos, size int64) bool {
-	if there, _ := vfs.Exists(f.fs, filepath.Join(f.dir, logName(f.next))); !there || pos == 0 || pos == size {
+	if pos == 0 || pos == size {
+		return false
+	}
+	if there, _ := vfs.Exists(f.fs, filepath.Join(f.dir, logName(f.next))); !there {
 		return false
 	}
 	file, err := f.fs.OpenFile(path, os.O_RDONLY)

@@ -13,12 +13,16 @@ type Room struct {
 	Filling bool  // a node is writing: what is no batch behind From is not there yet
 }
 
-// RoomAt returns where the zeros begin that end a .log file of size bytes, not before from. It is size if they are no room, which ends with a block. What cannot be
-// read is not taken for zeros.
+// RoomAt returns where the zeros begin that end a .log file of size bytes, not before from. It is size if they are no room, which ends with a block.
 func RoomAt(f io.ReaderAt, from, size int64) int64 {
 	if size%vfs.Block != 0 {
 		return size
 	}
+	return zerosAt(f, from, size)
+}
+
+// zerosAt is RoomAt for a file of any size. What cannot be read is not taken for zeros.
+func zerosAt(f io.ReaderAt, from, size int64) int64 {
 	pooled := compareBuffers.Get().(*[64 << 10]byte)
 	defer compareBuffers.Put(pooled)
 	for size > from {

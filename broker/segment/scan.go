@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"math"
@@ -24,18 +23,6 @@ type window struct {
 	have int
 	sums *running // nil: nobody needs them
 	old  int      // may hold messages of formats 0 and 1, which decompress to at most so many bytes; 0: no
-}
-
-// zeros says whether there is nothing else from pos to the end.
-func (w *window) zeros(pos int64) bool {
-	for pos < w.end {
-		b, err := w.at(pos, scanChunk)
-		if err != nil || len(b) == 0 || len(bytes.TrimLeft(b, "\x00")) > 0 {
-			return false
-		}
-		pos += int64(len(b))
-	}
-	return true
 }
 
 // least is the size in bytes of the smallest batch, or message.

@@ -118,7 +118,7 @@ func (v *verifier) walk(w *window) error {
 			w.end = pos
 			return nil
 		}
-		if v.o.Kafka && w.zeros(pos) {
+		if v.o.Kafka && zerosAt(w.f, pos, w.end) == pos {
 			v.report(finding.Finding{Code: finding.Room, Verdict: finding.Notice, File: v.log, Offset: pos, Length: w.end - pos, Record: "room",
 				Evidence: fmt.Sprintf("%d zeros behind the last batch", w.end-pos)})
 			w.end = pos
