@@ -124,6 +124,14 @@ func TestAppendInspectResume(t *testing.T) {
 	})
 }
 
+// readOpen is readAll of a log that is open, whose keeper must not store the manifest meanwhile.
+func readOpen(t *testing.T, l *Log, o Options) (*inspector.Inventory, []wal.Frame) {
+	t.Helper()
+	l.maint.Lock()
+	defer l.maint.Unlock()
+	return readAll(t, inspectOptions(o))
+}
+
 func roundTrip(t *testing.T, fsys vfs.FS, dir string, buffered bool) {
 	o := testOptions(fsys, dir, 1)
 	o.Buffered, o.Spares, o.Idle = buffered, 2, 0
@@ -156,13 +164,13 @@ func roundTrip(t *testing.T, fsys vfs.FS, dir string, buffered bool) {
 		o.Rand = counter(uint64(round) + 100)
 		l, err = resume(o, inv, inspector.CutNote{})
 		must(t, err)
-		inv, frames = readAll(t, inspectOptions(o))
+		inv, frames = readOpen(t, l, o)
 		wantClean(t, inv)
 		if !slices.Equal(lsns(frames), want) {
 			t.Fatalf("after Resume: LSNs %v, want %v", lsns(frames), want)
 		}
 		must(t, l.FreeBelow(want[len(want)/2]))
-		inv, frames = readAll(t, inspectOptions(o))
+		inv, frames = readOpen(t, l, o)
 		wantClean(t, inv)
 		want = lsns(frames)
 	}
