@@ -5,7 +5,6 @@ import (
 	"io"
 	"net"
 	"runtime"
-	"runtime/pprof"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -97,13 +96,6 @@ func (m *meter) of(n int, request func()) cost {
 	return m.now().minus(before)
 }
 
-// preparing says whether a journal is making its next segments. The count of calls does not tell: it stands still during a slow sync.
-func preparing() bool {
-	var stacks strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
-	return strings.Contains(stacks.String(), "writer.(*Log).maintain")
-}
-
 // exchange sends a request as it is and reads the answer into a buffer that is used again.
 func (p *peer) exchange(request, buffer []byte) {
 	p.t.Helper()
@@ -131,10 +123,10 @@ func TestCost(t *testing.T) {
 		return func() { p.exchange(raw, buffer) }
 	}
 	produce := request(keyProduce, 9, produceTo(9, "t", id, 0, -1, records(strings.Repeat("v", 1024))))
-	for range 100 { // the journal leaves its first small segment, and prepares others
+	for i := 0; i < 100 || m.b.Stats().Journal.Rolls == 0; i++ { // the journal leaves its first small segment, and prepares others
 		produce()
 	}
-	for before := 0; preparing() || before != m.disk.Count(0); { // and has done so
+	for before := 0; before != m.disk.Count(0); { // and has done so
 		before = m.disk.Count(0)
 		time.Sleep(100 * time.Millisecond)
 	}
