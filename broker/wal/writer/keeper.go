@@ -45,6 +45,13 @@ func (l *Log) maintain() error {
 		return err
 	}
 	for l.spareCount() < l.o.Spares && !l.stopping() {
+		free, err := l.o.FS.Free(l.o.Dir)
+		if err != nil {
+			return fmt.Errorf("prepare spare: %w", err)
+		}
+		if free < 2*l.o.SegmentSize+4*l.o.FirstSegmentSize {
+			return nil // leave the space to the data; the next roll asks again
+		}
 		if err := l.fillSpare(); err != nil {
 			return err
 		}

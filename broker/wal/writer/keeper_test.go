@@ -1,6 +1,7 @@
 package writer
 
 import (
+	"errors"
 	"testing"
 
 	"chronik.dev/chronik/broker/vfs"
@@ -44,4 +45,30 @@ func TestSteadyLoadPrewritesNothing(t *testing.T) {
 	must(t, l.Close())
 	inv, _ := readAll(t, inspectOptions(o))
 	wantClean(t, inv)
+}
+
+// crowded is a disk that has no room to spare, and fails who keeps asking.
+type crowded struct {
+	vfs.FS
+	asked int
+}
+
+func (c *crowded) Free(string) (int64, error) {
+	if c.asked++; c.asked > 100 {
+		return 0, errors.New("asked again and again")
+	}
+	return 100 << 10, nil
+}
+
+// TestNoRoomForSpares: on a disk that is nearly full the keeper leaves the room to the data, and rests.
+func TestNoRoomForSpares(t *testing.T) {
+	o := testOptions(&crowded{FS: vfs.NewMem(5)}, "/wal", 5)
+	o.Spares, o.Still = 2, true
+	l, err := Create(o)
+	must(t, err)
+	must(t, l.maintain())
+	if n := l.spareCount(); n > 0 {
+		t.Errorf("%d spares", n)
+	}
+	must(t, l.Close())
 }

@@ -16,13 +16,6 @@ const fillChunk = 256 << 10
 
 // fillSpare prewrites one spare and lists it in the manifest.
 func (l *Log) fillSpare() error {
-	free, err := l.o.FS.Free(l.o.Dir)
-	if err != nil {
-		return fmt.Errorf("prepare spare: %w", err)
-	}
-	if free < 2*l.o.SegmentSize+4*l.o.FirstSegmentSize {
-		return nil // leave the space to the data; the next roll asks again
-	}
 	blocks := uint32(l.o.SegmentSize / wal.BlockSize)
 	generation := l.newGeneration()
 	name, err := writeFill(l.o.FS, l.o.Dir, l.o.Kind, generation, blocks, !l.o.Buffered, l.stopping)
