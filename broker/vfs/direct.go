@@ -1,13 +1,19 @@
 package vfs
 
 import (
+	"cmp"
 	"errors"
 	"os"
 )
 
+// The disk gets writes in loads, and works on some while the next is filled.
 const (
-	directBytes = 4 << 20 // that the disk is given at once
-	directFiles = 64      // of that many files, each with a descriptor meanwhile
+	loadBytes = 512 << 10
+	loadFiles = 8 // each has a descriptor meanwhile
+	loads     = 8
+
+	directBytes = loads * loadBytes
+	directFiles = loads * loadFiles
 )
 
 // DirectWrite is bytes for a file that exists. Zeros fill their last block.
@@ -20,26 +26,33 @@ type DirectWrite struct {
 
 // DirectWriter writes to many files at the same time, past the page cache. Nothing is durable before a SyncFS. It is for one goroutine.
 type DirectWriter struct {
-	fs     FS
-	queue  queue
-	pages  *Pages
-	buf    []byte
-	used   int
-	blocks []blocks
+	fs    FS
+	queue queue
+	pages *Pages
+	ring  [loads]load
+	at    int // the load that is being filled; the oldest is the next
 }
 
-// blocks is a DirectWrite, or as much of one as the buffer had room for.
+// load is writes that the disk gets with one call.
+type load struct {
+	buf    []byte
+	blocks []*blocks
+}
+
+// blocks is a DirectWrite, or as much of one as a load has room for.
 type blocks struct {
 	name      string
 	off, grow int64
 	data      []byte
+	busy      bool
 	err       error
 	done      func(error)
 }
 
 // queue writes blocks and notes the error of each.
 type queue interface {
-	write(all []blocks)
+	start(all []*blocks)
+	wait(b *blocks) // until it is not busy
 	close()
 }
 
@@ -59,49 +72,80 @@ func NewDirectWriter(fsys FS) *DirectWriter { return &DirectWriter{fs: fsys} }
 // Add copies a write. done is called by this or a later Add, or by Flush; with ErrDirect if this file has to be written through the cache.
 func (w *DirectWriter) Add(d DirectWrite, done func(error)) {
 	if w.queue == nil {
-		w.queue = newQueue(w.fs)
-		if w.pages = NewPages(directBytes); w.pages != nil {
-			w.buf = w.pages.Bytes()[:directBytes]
-		} else {
-			w.buf = Aligned(directBytes)
-		}
+		w.open()
 	}
-	from := w.used
+	size := 0
+	for _, part := range d.Parts {
+		size += len(part)
+	}
+	l := &w.ring[w.at]
+	if len(l.blocks) == loadFiles || len(l.blocks) > 0 && len(l.buf)+size > loadBytes {
+		l = w.turn()
+	}
+	var first error // of the pieces, which are reported in order
+	last := func(err error) { done(cmp.Or(first, err)) }
+	from := len(l.buf)
 	for _, part := range d.Parts {
 		for len(part) > 0 {
-			if w.used == len(w.buf) {
-				var err error
-				w.blocks = append(w.blocks, blocks{name: d.Name, off: d.Off, grow: d.Grow, data: w.buf[from:], done: func(e error) { err = e }})
-				if w.Flush(); err != nil {
-					done(err)
+			if len(l.buf) == loadBytes { // a write that is larger than a load has it to itself
+				piece := &blocks{name: d.Name, off: d.Off, grow: d.Grow, data: l.buf, done: func(err error) { first = cmp.Or(first, err) }}
+				l.blocks = append(l.blocks, piece)
+				l, d.Off, d.Grow = w.turn(), d.Off+loadBytes, 0
+				if piece.err != nil { // it did not even begin: nothing is written behind its gap
+					piece.done = last
 					return
 				}
-				d.Off, d.Grow, from = d.Off+int64(len(w.buf)-from), 0, 0
 			}
-			n := copy(w.buf[w.used:], part)
-			w.used, part = w.used+n, part[n:]
+			n := min(len(part), loadBytes-len(l.buf))
+			l.buf, part = append(l.buf, part[:n]...), part[n:]
 		}
 	}
-	end := (w.used + Block - 1) &^ (Block - 1)
-	clear(w.buf[w.used:end])
-	w.used = end
-	w.blocks = append(w.blocks, blocks{name: d.Name, off: d.Off, grow: d.Grow, data: w.buf[from:end], done: done})
-	if w.used == len(w.buf) || len(w.blocks) == directFiles {
-		w.Flush()
+	l.buf = append(l.buf, make([]byte, -size&(Block-1))...)
+	l.blocks = append(l.blocks, &blocks{name: d.Name, off: d.Off, grow: d.Grow, data: l.buf[from:], done: last})
+}
+
+func (w *DirectWriter) open() {
+	w.queue = newQueue(w.fs)
+	var buf []byte
+	if w.pages = NewPages(directBytes); w.pages != nil {
+		buf = w.pages.Bytes()[:directBytes]
+	} else {
+		buf = Aligned(directBytes)
 	}
+	for i := range w.ring {
+		w.ring[i].buf = buf[i*loadBytes:][:0:loadBytes]
+	}
+}
+
+// turn starts the load that was being filled, and returns the oldest when its writes have ended.
+func (w *DirectWriter) turn() *load {
+	if filled := w.ring[w.at].blocks; len(filled) > 0 {
+		w.queue.start(filled)
+	}
+	w.at = (w.at + 1) % loads
+	l := &w.ring[w.at]
+	for _, b := range l.blocks {
+		w.queue.wait(b)
+		b.done(b.err)
+	}
+	clear(l.blocks)
+	l.buf, l.blocks = l.buf[:0], l.blocks[:0]
+	return l
 }
 
 // Flush returns when every write has ended.
 func (w *DirectWriter) Flush() {
-	if len(w.blocks) == 0 {
-		return
+	for range loads {
+		w.turn()
 	}
-	w.queue.write(w.blocks)
-	for _, b := range w.blocks {
-		b.done(b.err)
+	w.at = 0
+}
+
+// Rest gives the memory of a flushed writer back to the system until the next Add.
+func (w *DirectWriter) Rest() {
+	if w.pages != nil {
+		w.pages.Rest()
 	}
-	clear(w.blocks)
-	w.blocks, w.used = w.blocks[:0], 0
 }
 
 // Close flushes, and gives back what the writer has of the system. It may be used again.
@@ -110,18 +154,16 @@ func (w *DirectWriter) Close() {
 	if w.queue != nil {
 		w.queue.close()
 	}
-	if w.pages != nil {
-		w.pages.Rest()
-	}
+	w.Rest()
 	*w = DirectWriter{fs: w.fs}
 }
 
 // inTurn is the queue of any FS: one write after the other.
 type inTurn struct{ FS }
 
-func (q inTurn) write(all []blocks) {
-	for i := range all {
-		all[i].err = q.one(&all[i])
+func (q inTurn) start(all []*blocks) {
+	for _, b := range all {
+		b.err = q.one(b)
 	}
 }
 
@@ -139,5 +181,7 @@ func (q inTurn) one(b *blocks) error {
 	}
 	return errors.Join(err, f.Close())
 }
+
+func (inTurn) wait(*blocks) {}
 
 func (inTurn) close() {}

@@ -7,11 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernelQueue hands the disk all writes with one call, io_submit(2). They run side by side only inside a file's size, which is why files grow first.
+// kernelQueue hands the disk a load with one call, io_submit(2). Writes run side by side only inside a file's size, which is why files grow first.
 type kernelQueue struct {
-	context  uintptr // 0: the system gives none
-	requests [directFiles]request
-	pointers [directFiles]*request
+	context  uintptr         // 0: the system gives none
+	busy     map[int]*blocks // by descriptor, which is the tag of the request
+	requests [loadFiles]request
+	pointers [loadFiles]*request
 	events   [directFiles]event
 }
 
@@ -36,7 +37,7 @@ type event struct {
 }
 
 func (osFS) newQueue() queue {
-	q := &kernelQueue{}
+	q := &kernelQueue{busy: map[int]*blocks{}}
 	_, _, _ = unix.Syscall(unix.SYS_IO_SETUP, directFiles, uintptr(unsafe.Pointer(&q.context)), 0)
 	return q
 }
@@ -49,25 +50,27 @@ func (q *kernelQueue) close() {
 	}
 }
 
-func (q *kernelQueue) write(all []blocks) {
+func (q *kernelQueue) start(all []*blocks) {
 	n := 0
-	for i := range all {
-		b := &all[i]
+	for _, b := range all {
 		fd, err := q.open(b)
 		if b.err = err; err != nil {
 			continue
 		}
-		q.requests[n] = request{tag: uint64(i), op: opWrite, fd: uint32(fd), buffer: uint64(uintptr(unsafe.Pointer(&b.data[0]))), length: uint64(len(b.data)), offset: b.off}
+		q.busy[fd], b.busy = b, true
+		q.requests[n] = request{tag: uint64(fd), op: opWrite, fd: uint32(fd), buffer: uint64(uintptr(unsafe.Pointer(&b.data[0]))), length: uint64(len(b.data)), offset: b.off}
 		q.pointers[n] = &q.requests[n]
 		n++
 	}
-	results := q.run(n)
-	for _, r := range q.requests[:n] {
-		b := &all[r.tag]
-		if err := complete(int(r.fd), b, results[r.tag]); err != nil {
-			b.err = directError("write", b.name, err)
-		}
-		_ = unix.Close(int(r.fd)) // ext4 and XFS have nothing to tell here
+	if n == 0 {
+		return
+	}
+	taken, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, q.context, uintptr(n), uintptr(unsafe.Pointer(&q.pointers[0])))
+	if errno != 0 {
+		taken = 0
+	}
+	for _, r := range q.requests[taken:n] {
+		q.end(int(r.fd), 0)
 	}
 }
 
@@ -80,7 +83,7 @@ func (q *kernelQueue) open(b *blocks) (fd int, err error) {
 	if err != nil {
 		return 0, directError("open", b.name, err)
 	}
-	if !mixesDirect(fd) {
+	if b.grow > 0 && !mixesDirect(fd) {
 		err = ErrDirect
 	} else if b.grow > 0 {
 		err = uninterrupted(func() error { return unix.Fallocate(fd, 0, b.off, b.grow-b.off) })
@@ -92,27 +95,33 @@ func (q *kernelQueue) open(b *blocks) (fd int, err error) {
 	return fd, nil
 }
 
-// run carries out the first n requests. By tag it returns the bytes written, or an error's number below zero; 0 if the kernel did not take the request.
-func (q *kernelQueue) run(n int) (results [directFiles]int64) {
-	taken, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, q.context, uintptr(n), uintptr(unsafe.Pointer(&q.pointers[0])))
-	if errno != 0 {
-		return results
-	}
-	for taken > 0 {
-		got, _, errno := unix.Syscall6(unix.SYS_IO_GETEVENTS, q.context, taken, taken, uintptr(unsafe.Pointer(&q.events[0])), 0, 0)
-		if errno == unix.EINTR {
-			continue
-		}
-		if errno != 0 {
+func (q *kernelQueue) wait(b *blocks) {
+	for b.busy {
+		least := min(len(q.busy), loadFiles) // fewer wake-ups
+		switch got, _, errno := unix.Syscall6(unix.SYS_IO_GETEVENTS, q.context, uintptr(least), directFiles, uintptr(unsafe.Pointer(&q.events[0])), 0, 0); errno {
+		case 0:
+			for _, e := range q.events[:got] {
+				q.end(int(e.tag), e.result)
+			}
+		case unix.EINTR:
+		default:
 			q.close()
-			break
+			for fd := range q.busy {
+				q.end(fd, 0)
+			}
 		}
-		for _, e := range q.events[:got] {
-			results[e.tag] = e.result
-		}
-		taken -= got
 	}
-	return results
+}
+
+// end takes the result of a request: the bytes written, or an error's number below zero.
+func (q *kernelQueue) end(fd int, result int64) {
+	b := q.busy[fd]
+	if err := complete(fd, b, result); err != nil {
+		b.err = directError("write", b.name, err)
+	}
+	b.busy = false
+	delete(q.busy, fd)
+	_ = unix.Close(fd) // ext4 and XFS have nothing to tell here
 }
 
 // complete writes what a request with this result left unwritten.

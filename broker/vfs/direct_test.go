@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"testing"
 )
 
@@ -47,5 +48,31 @@ func TestDirectWriter(t *testing.T) {
 				t.Fatalf("a file that is not there: %v", errs[missing])
 			}
 		})
+	}
+}
+
+// A write of several loads ends where one fails, and is answered once. The writer goes on, also after it gave its memory back.
+func TestDirectWriterFailsInTheMiddle(t *testing.T) {
+	mem := NewMem(1)
+	if err := WriteFile(mem, "/log", nil); err != nil {
+		t.Fatal(err)
+	}
+	disk := NewFaulty(mem)
+	disk.Inject(Fault{Op: OpWrite, Skip: 1, Err: syscall.ENOSPC})
+	w := NewDirectWriter(disk)
+	defer w.Close()
+	content := bytes.Repeat([]byte{7}, 3*loadBytes)
+	write := func() (answers []error, got []byte) {
+		w.Add(DirectWrite{Name: "/log", Parts: [][]byte{content}}, func(err error) { answers = append(answers, err) })
+		w.Flush()
+		got, _ = mem.Bytes("/log")
+		return answers, got
+	}
+	if answers, got := write(); len(answers) != 1 || !NoRoom(answers[0]) || len(got) != loadBytes {
+		t.Fatalf("answered with %v, and the file has %d bytes", answers, len(got))
+	}
+	w.Rest()
+	if answers, got := write(); len(answers) != 1 || answers[0] != nil || !bytes.Equal(got, content) {
+		t.Fatalf("once more: answered with %v, and the file has %d bytes", answers, len(got))
 	}
 }

@@ -24,12 +24,8 @@ func syncsWrites(magic int64) bool {
 // It never does before Linux 5.8, and for data alone before 5.17, which returns what the file system's own log says too. An overlay syncs the file
 // system below and does not ask it for failed writes. FUSE, unless it is virtiofs, syncs nothing. F2FS reports success when it has
 // stopped writing. Of others nothing is known.
-func syncfsTellsAll(magic int64, release string) bool {
-	var major, minor int
-	if n, _ := fmt.Sscanf(release, "%d.%d", &major, &minor); n != 2 {
-		return false
-	}
-	return syncsWrites(magic) && (major > 5 || major == 5 && minor >= 17)
+func syncfsTellsAll(magic int64, r release) bool {
+	return syncsWrites(magic) && (r.major > 5 || r.major == 5 && r.minor >= 17)
 }
 
 // tellsAll is syncfsTellsAll for an open file.
@@ -46,11 +42,20 @@ func mixesDirect(fd int) bool {
 	return unix.Fstatfs(fd, &st) == nil && int64(st.Type) != unix.BTRFS_SUPER_MAGIC && syncfsTellsAll(int64(st.Type), kernelRelease())
 }
 
-// kernelRelease is empty if the system does not tell it.
-var kernelRelease = sync.OnceValue(func() string {
+// release is a version of Linux; zero if it is not known.
+type release struct{ major, minor int }
+
+func parseRelease(text string) (r release) {
+	if n, _ := fmt.Sscanf(text, "%d.%d", &r.major, &r.minor); n != 2 {
+		return release{}
+	}
+	return r
+}
+
+var kernelRelease = sync.OnceValue(func() release {
 	var host unix.Utsname
 	_ = unix.Uname(&host)
-	return unix.ByteSliceToString(host.Release[:])
+	return parseRelease(unix.ByteSliceToString(host.Release[:]))
 })
 
 // Caveat returns what an operator should know of the file system that holds a directory of the host, and what to do about it; empty if nothing.

@@ -35,7 +35,7 @@ func TestSyncfsTellsAll(t *testing.T) {
 		{"f2fs", 0xf2f52010, "6.18.44", false},
 		{"zfs", 0x2fc12fc1, "6.18.44", false},
 	} {
-		if got := syncfsTellsAll(c.magic, c.release); got != c.want {
+		if got := syncfsTellsAll(c.magic, parseRelease(c.release)); got != c.want {
 			t.Errorf("%s on Linux %s: %v, want %v", c.name, c.release, got, c.want)
 		}
 	}
