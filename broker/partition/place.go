@@ -11,7 +11,7 @@ import (
 type staged struct {
 	frames []wal.Frame
 	ticket *ticket
-	size   int  // bytes of its batches
+	size   int  // bytes of its batches; of what names them, once they are placed
 	ready  bool // for the journal, once those before it are
 	gone   bool // the journal has it
 }
@@ -124,7 +124,7 @@ func (l *Log) placed(r *stretch) {
 			pos += int64(len(f.Payload))
 			f.Type, f.Payload, f.Summed = wal.Placed, p.Marshal(), false
 		}
-		s.size, s.ready = 0, true
+		s.size, s.ready = placementSize, true
 	}
 	if r.block != nil {
 		s := r.appends[0]

@@ -12,7 +12,8 @@ import (
 
 // Placer writes large batches once. While the journal is busy with those that came first, the next ones wait; round by round, they are written to
 // where they belong in their partitions' files, all are synced together, and the journal gets Placed frames that only name them. Small appends do not wait for
-// that, unless they follow a large one of the same partition.
+// that, unless they follow a large one of the same partition. The next round begins when the journal has synced those frames: else their answers would wait
+// for its writes.
 //
 // What a Placed frame names is durable before the frame is written, so a difference between the two is rot, and what a file holds behind the last frame was
 // never acknowledged. A run is placed only behind what the file already has. The last block of a run, which the next write touches again, is in the journal too.
@@ -29,7 +30,7 @@ type Placer struct {
 	mu      sync.Mutex
 	cond    sync.Cond
 	logs    []*Log // that have appends waiting
-	journal int    // bytes of large appends that the journal has and has not synced
+	journal int    // bytes of large appends, or of what names them, that the journal has and has not synced
 	working bool   // a round is under way
 	allowed bool   // the checkpoint says that the journal may hold Placed frames
 	wanted  bool   // the next one is to say so
@@ -40,6 +41,9 @@ type Placer struct {
 
 // busyFor is how long after a round large appends are taken for more of the same: the first of them do not go to the journal, too.
 const busyFor = 20 * time.Millisecond
+
+// restAfter is how long after the last round the memory for direct writes goes back to the system.
+const restAfter = time.Second
 
 // PlacerOptions say when batches are placed. Zero values mean the defaults.
 type PlacerOptions struct {
@@ -56,6 +60,9 @@ func NewPlacer(o PlacerOptions) *Placer {
 	o.Append, o.Behind = cmp.Or(o.Append, 12<<10), cmp.Or(o.Behind, 1<<20)
 	p := &Placer{o: o, done: make(chan struct{})}
 	p.cond.L = &p.mu
+	if !o.Cached {
+		p.direct = vfs.NewDirectWriter(o.FS)
+	}
 	go p.run()
 	return p
 }
@@ -103,7 +110,7 @@ func (p *Placer) stage(l *Log, first bool) bool {
 	return true
 }
 
-// handed counts a large append that goes to the journal after all.
+// handed counts what the journal gets of an append that had waited.
 func (p *Placer) handed(size int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,16 +128,27 @@ func (p *Placer) landed(size int) {
 
 func (p *Placer) run() {
 	defer close(p.done)
-	if !p.o.Cached {
-		p.direct = vfs.NewDirectWriter(p.o.FS)
+	if p.direct != nil {
 		defer p.direct.Close()
 	}
+	idle := time.AfterFunc(restAfter, p.rest)
+	defer idle.Stop()
 	for {
 		logs, may := p.next()
 		if len(logs) == 0 {
 			return
 		}
 		p.round(logs, may)
+		idle.Reset(restAfter)
+	}
+}
+
+// rest gives memory back, unless a round is using it.
+func (p *Placer) rest() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.direct != nil && !p.working && !p.closed {
+		p.direct.Rest()
 	}
 }
 

@@ -202,6 +202,26 @@ func TestPlacedRoll(t *testing.T) {
 	}
 }
 
+// TestPlacedAnswersComeFirst: no round begins while the journal syncs the frames of the one before, and what comes meanwhile is one round.
+func TestPlacedAnswersComeFirst(t *testing.T) {
+	r, l, _ := placing(t)
+	done := r.behind(l, large("a"))
+	r.journal.sync(1, nil)
+	for r.env.Placer.Placed() == 0 {
+		time.Sleep(time.Millisecond)
+	}
+	later := make(chan error, 2)
+	for _, v := range []string{"b", "c"} {
+		l.Append(large(v), AppendInfo{}, func(_ Appended, err error) { later <- err })
+		time.Sleep(20 * time.Millisecond) // for a round, if one may begin
+	}
+	r.settle(done, 2)
+	r.settle(later, 2)
+	if got, want := r.journal.types(), []string{"epoch-begun", "batch", "tail-block", "placed", "tail-block", "placed", "placed"}; !slices.Equal(got, want) {
+		t.Fatalf("the journal has %v, want %v", got, want)
+	}
+}
+
 // TestPlacedIndexes: a checkpoint writes the index entries that placed batches left in memory.
 func TestPlacedIndexes(t *testing.T) {
 	r, l, _ := placing(t)
