@@ -248,3 +248,34 @@ func TestCutTimeIndex(t *testing.T) {
 		}
 	}
 }
+
+// The entry with which a stop closed the time index is still there when a few batches have followed: it is true, and no other entry is.
+func TestClosingEntryStays(t *testing.T) {
+	m := vfs.NewMem(1)
+	s, err := Create(m, "/", 0, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	add := func(base, ts int64) error { return s.Append(makeBatch(t, batch.None, base, 2, ts, 10)) }
+	if err := errors.Join(add(0, 1000), add(2, 2000), add(4, 1500), s.Seal(), add(6, 3000), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	findings := func(sealed bool) (n int) {
+		if _, err := Verify(m, "/", 0, VerifyOptions{Size: -1, Exact: true, Sealed: sealed}, func(finding.Finding) { n++ }); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	if n := findings(false); n > 0 {
+		t.Errorf("%d findings", n)
+	}
+	if findings(true) == 0 {
+		t.Error("it passes for the last entry of a segment that was closed later")
+	}
+	for bit := range int64(8 * TimeEntrySize) {
+		flip := func() error { return m.Flip("/"+TimeIndex.Name(0), bit/8, 1<<(bit%8)) }
+		if err := flip(); err != nil || findings(false) == 0 || flip() != nil {
+			t.Fatalf("bit %d changes unnoticed, %v", bit, err)
+		}
+	}
+}

@@ -353,7 +353,7 @@ func (s *Segment) trim() error {
 }
 
 // Seal leaves the files as Kafka leaves them at a roll or clean stop: a final time index entry for the newest time, and no file longer
-// than its content. It does not sync. A later Append takes the final entry back.
+// than its content. It does not sync. If batches follow, their first time entry replaces the final one.
 func (s *Segment) Seal() error {
 	if err := s.prepare(); err != nil {
 		return err

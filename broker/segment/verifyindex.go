@@ -149,6 +149,7 @@ type timeCheck struct {
 	newest int64 // of the batches so far
 	count  int64
 	failed bool
+	closed bool // cur is what Seal wrote when the segment ended with one of the batches so far
 }
 
 func newTimeCheck(v *verifier, f vfs.File) *timeCheck {
@@ -168,6 +169,7 @@ func (c *timeCheck) advance() {
 		c.at += TimeEntrySize
 		c.count++
 	}
+	c.closed = false
 	b, err := c.r.next()
 	if err != nil {
 		c.v.report(unread(c.name, c.at, c.size-c.at, "time entry", err))
@@ -185,6 +187,7 @@ func (c *timeCheck) batch(h *batch.Header, raw, implied []byte) {
 	}
 	if c.v.o.Exact && !c.v.damaged {
 		if len(implied) == 0 {
+			c.closed = c.closed || c.cur != nil && c.newest > before && decodeTime(c.cur, c.v.base) == TimeEntry{h.MaxTimestamp, h.LastOffset()}
 			return
 		}
 		if !bytes.Equal(c.cur, implied) {
@@ -241,6 +244,8 @@ func (c *timeCheck) end(implied []byte) {
 	if c.v.o.Exact && !c.v.damaged && len(implied) > 0 {
 		switch {
 		case c.cur != nil && bytes.Equal(c.cur, implied):
+			c.advance()
+		case c.closed && !c.v.o.Sealed: // at a stop; it stays until the next entry takes its place
 			c.advance()
 		case c.cur == nil && c.v.o.Sealed && !c.failed:
 			e := decodeTime(implied, c.v.base)
