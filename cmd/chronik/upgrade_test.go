@@ -40,8 +40,8 @@ var guarded = []string{keeping, "authorizer.class.name=org.apache.kafka.metadata
 // servedSuffix ends the name of the file beside a directory that has what its node served.
 const servedSuffix = ".served"
 
-// TestUpgrade opens the data directories of testdata/upgrade, one that was stopped and one whose node was killed: they serve what they served under the version
-// that wrote them, and take records.
+// TestUpgrade opens the data directories of testdata/upgrade, of nodes that were stopped or killed: they serve what they served under the version that wrote
+// them, and take records.
 func TestUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts dozens of nodes")
@@ -62,11 +62,15 @@ func TestUpgrade(t *testing.T) {
 		if err := errors.Join(os.CopyFS(all, &r.Reader), r.Close()); err != nil {
 			t.Fatal(err)
 		}
-		for _, life := range []string{"stopped", "killed"} {
-			t.Run(filepath.Base(archive)+"/"+life, func(t *testing.T) {
-				dir := filepath.Join(all, life)
+		lives, err := filepath.Glob(filepath.Join(all, "*"+servedSuffix))
+		if err != nil || len(lives) < 2 {
+			t.Fatalf("%s has %d directories: %v", archive, len(lives), err)
+		}
+		for _, life := range lives {
+			dir := strings.TrimSuffix(life, servedSuffix)
+			t.Run(filepath.Base(archive)+"/"+filepath.Base(dir), func(t *testing.T) {
 				verifies(t, dir)
-				want, err := os.ReadFile(dir + servedSuffix)
+				want, err := os.ReadFile(life)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -293,7 +297,7 @@ func follow(t *testing.T, dir, into string) {
 }
 
 // writeUpgrade lives a node through what leaves every kind of file: several segments, all codecs, a start of the log that moved, compacted group offsets,
-// changed settings, deleted topics, what a follower appends, a kill and a recovery.
+// changed settings, deleted topics, what a follower appends, a kill amid large batches, and a recovery.
 func writeUpgrade(t *testing.T, name string) {
 	all := t.TempDir()
 	dir := filepath.Join(t.TempDir(), "node")
@@ -358,6 +362,16 @@ func writeUpgrade(t *testing.T, name string) {
 	use("produce accounts after the stop")
 	use("topic create large --partitions 2 --set retention.ms=-1")
 	bulk(t, n, "large", 2, 1<<20, n.kill)
+	newest, err := os.ReadFile(filepath.Join(dir, "topics", "large-0", "00000000000000000000.log"))
+	if err != nil || !bytes.HasSuffix(newest, make([]byte, vfs.Block)) {
+		t.Fatalf("the killed node left no room behind its large batches (%v): try again, on ext4 or XFS", err)
+	}
+	if err := os.CopyFS(filepath.Join(all, "placing"), os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	n = serveOn(t, dir, small...)
+	keep("placing")
+	n.kill()
 	killed := filepath.Join(all, "killed")
 	follow(t, dir, killed)
 	n = serveOn(t, killed, small...)
