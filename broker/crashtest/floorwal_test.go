@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/finding"
+	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/statefile"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/wal"
@@ -48,10 +49,25 @@ func lsnFrame(lsn wal.LSN, rng *rand.Rand) wal.Frame {
 	case 1:
 		size = 60 << 10 // larger than a segment
 	}
-	payload := make([]byte, 8+size)
+	return sizedFrame(wal.Batch, lsn, 8+size)
+}
+
+// placedRun is the frames that name batches which were written once: their last block, then one short frame each.
+func placedRun(lsn wal.LSN, rng *rand.Rand) []wal.Frame {
+	frames := []wal.Frame{sizedFrame(wal.TailBlock, lsn, len(partition.TailBlock{}.Marshal())+1+rng.IntN(vfs.Block-1))}
+	for range 1 + rng.IntN(8) {
+		lsn++
+		frames = append(frames, sizedFrame(wal.Placed, lsn, len(partition.Placement{}.Marshal())))
+	}
+	return frames
+}
+
+// sizedFrame is a frame whose payload follows from its LSN.
+func sizedFrame(t wal.Type, lsn wal.LSN, size int) wal.Frame {
+	payload := make([]byte, size)
 	binary.LittleEndian.PutUint64(payload, uint64(lsn))
 	fillFrom(payload[8:], uint64(lsn))
-	return wal.Frame{Type: wal.Batch, ID: [16]byte{byte(lsn % 3)}, Partition: int32(lsn % 2), First: int64(lsn), Last: int64(lsn), Payload: payload}
+	return wal.Frame{Type: t, ID: [16]byte{byte(lsn % 3)}, Partition: int32(lsn % 2), First: int64(lsn), Last: int64(lsn), Payload: payload}
 }
 
 // fillFrom fills b with bytes that follow from a number.
@@ -152,6 +168,9 @@ func (j *journal) step(l *writer.Log, rng *rand.Rand) error {
 		for range 1 + rng.IntN(3) {
 			frames = append(frames, lsnFrame(next, rng))
 			next++
+		}
+		if rng.IntN(3) == 0 {
+			frames = append(frames, placedRun(next, rng)...)
 		}
 		j.mu.Lock()
 		for i := range frames {
