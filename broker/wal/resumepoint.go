@@ -16,7 +16,14 @@ type ResumePoint struct {
 	Spares    []Spare  // can be used as they are
 	Leftovers []string // files that a crash left behind, to be removed
 	Unsynced  []string // segment files whose content may be in the page cache only
+	Unproven  []Span   // headers and footers whose sync may have failed: the page cache may call them clean, and never write them
 	Reserve   bool     // the reserve file exists
+}
+
+// Span is some blocks of a segment.
+type Span struct {
+	Segment       uint64
+	Start, Blocks uint32
 }
 
 // LiveSegment is a segment that a log resumes with. Its Synced is the last LSN in it.

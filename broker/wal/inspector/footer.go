@@ -12,7 +12,8 @@ import (
 // footer judges the segment's footer. One whose writing was interrupted does not count: the writer makes it again.
 func (in *inspector) footer(it *item) {
 	info := in.info
-	if !it.intact && !in.sealPromised() {
+	promised := in.sealPromised()
+	if !it.intact && !promised {
 		f := in.describe(it, finding.Torn, "the footer was being written when the log stopped; it holds no frames")
 		in.report(f)
 		in.tornFooter = true
@@ -20,6 +21,9 @@ func (in *inspector) footer(it *item) {
 		return
 	}
 	info.Sealed, info.footer = true, it.start
+	if !promised {
+		in.inv.unproven = append(in.inv.unproven, wal.Span{Segment: info.ID, Start: it.start, Blocks: it.blocks})
+	}
 	if !it.intact {
 		in.report(in.describe(it, in.unlessUnread(it, finding.Corrupt), "it was synced before anything depended on it; it holds no frames"))
 	}

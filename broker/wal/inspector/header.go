@@ -41,6 +41,8 @@ func (in *inspector) beginSegment(c *candidate) (uint32, error) {
 		in.report(Damage{Finding: finding.Finding{Code: it.code, Verdict: in.unlessUnread(it, finding.Corrupt), File: c.name, Offset: it.badAt,
 			Length: it.badBytes, Record: "segment header",
 			Evidence: "the header was synced before the first group; it holds no frames"}, Err: it.ioErr})
+	} else if in.next == nil && in.inv.manifest.Segment(c.id) == nil && in.emptySegment(c) {
+		in.inv.unproven = append(in.inv.unproven, wal.Span{Segment: c.id, Blocks: h.Blocks})
 	}
 	in.sum, in.sumKnown = it.sum, it.sumOK
 	in.last = max(in.last, h.FirstLSN-1)

@@ -35,6 +35,7 @@ type Inventory struct {
 	maxID    uint64
 	note     wal.Note // of the last group
 	reserve  bool
+	unproven []wal.Span // see wal.ResumePoint
 	end      logEnd
 }
 

@@ -24,7 +24,7 @@ func (inv *Inventory) ResumePoint(note CutNote) (*wal.ResumePoint, error) {
 	if err := inv.refuse(note); err != nil {
 		return nil, fmt.Errorf("resume journal %s: %w", inv.dir, err)
 	}
-	p := &wal.ResumePoint{Next: inv.Highest + 1, Note: inv.note, LastID: inv.maxID, Reserve: inv.reserve, Unsynced: inv.Unsynced()}
+	p := &wal.ResumePoint{Next: inv.Highest + 1, Note: inv.note, LastID: inv.maxID, Reserve: inv.reserve, Unsynced: inv.Unsynced(), Unproven: inv.unproven}
 	if inv.Tail != nil {
 		p.Moved, p.MovedNote = inv.Tail.Frames, inv.Tail.Head.Note
 	}

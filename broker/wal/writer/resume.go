@@ -88,6 +88,11 @@ func (l *Log) adopt(p *wal.ResumePoint) error {
 			remove = append(remove, s.File)
 		}
 	}
+	for _, s := range p.Unproven {
+		if err := l.writeAgain(s); err != nil {
+			return err
+		}
+	}
 	if err := SyncFiles(l.o.FS, p.Unsynced); err != nil {
 		return err
 	}
@@ -108,6 +113,19 @@ func (l *Log) adopt(p *wal.ResumePoint) error {
 		}
 	}
 	return l.removeFiles(remove)
+}
+
+// writeAgain writes blocks over themselves, and makes them durable.
+func (l *Log) writeAgain(s wal.Span) error {
+	f, err := openSegmentFile(l.o.FS, l.segmentPath(s.Segment), 0, false)
+	if err != nil {
+		return err
+	}
+	buf := make([]byte, int64(s.Blocks)*wal.BlockSize)
+	if _, err = f.write.ReadAt(buf, int64(s.Start)*wal.BlockSize); err == nil {
+		err = f.put(buf, s.Start)
+	}
+	return errors.Join(err, f.close())
 }
 
 // SyncFiles makes durable what an inspection read of files that may be in the page cache only. Files that are not there are passed over.
