@@ -398,11 +398,11 @@ func (w *worker) truncate(c *client) error {
 	c.h.truncated = true
 	w.model.mu.Unlock()
 	w.model.ask(c.h, e)
+	c.prod = w.newProducer() // a cut that fails may stand all the same
 	if err := c.log.Truncate(e.to); err != nil {
 		return err
 	}
 	w.model.ack(c.h, e)
-	c.prod = w.newProducer()
 	return nil
 }
 
