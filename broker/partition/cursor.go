@@ -196,10 +196,11 @@ func (c *cursor) diverge(differs int64) error {
 
 // cut saves the file's bytes past the model's end in evidence/, unless they are worthless, and cuts the file there.
 func (c *cursor) cut(code finding.Code, worthless bool, why string) error {
-	f := finding.Finding{Code: code, File: c.path(), Offset: c.done(), Length: c.disk - c.done(), FirstOffset: new(c.r.st.End), Evidence: why}
+	end := segment.WithoutRoom(c.file, c.done(), c.disk)
+	f := finding.Finding{Code: code, File: c.path(), Offset: c.done(), Length: end - c.done(), FirstOffset: new(c.r.st.End), Evidence: why}
 	if !worthless && !c.r.opt.ReadOnly {
 		var err error
-		if f.Saved, err = c.r.save(c.path(), c.done(), c.disk-c.done()); err != nil {
+		if f.Saved, err = c.r.save(c.path(), f.Offset, f.Length); err != nil {
 			return err
 		}
 	}

@@ -110,21 +110,27 @@ func (r *Replay) closedSize(s SegmentState) (int64, error) {
 	return s.Size, nil
 }
 
-// cutFile saves what a file holds past size and cuts it there.
+// cutFile saves what a file holds past size, but for its room, and cuts it there.
 func (r *Replay) cutFile(path string, size, disk int64) (err error) {
-	f := finding.Finding{
-		Code: finding.TailCut, File: path, Offset: size, Length: disk - size,
-		Evidence: "neither the checkpoint nor the journal knows these bytes",
+	if file, err := r.env.FS.OpenFile(path, os.O_RDONLY); err == nil { // else saving it tells why not
+		disk = segment.WithoutRoom(file, size, disk)
+		_ = file.Close()
 	}
-	if !r.opt.ReadOnly {
-		if f.Saved, err = r.save(path, size, disk-size); err != nil {
-			return err
+	if disk > size {
+		f := finding.Finding{Code: finding.TailCut, File: path, Offset: size, Length: disk - size, Evidence: "neither the checkpoint nor the journal knows these bytes"}
+		if !r.opt.ReadOnly {
+			if f.Saved, err = r.save(path, size, f.Length); err != nil {
+				return err
+			}
 		}
-		if err := truncateFile(r.env.FS, path, size); err != nil {
-			return fmt.Errorf("replay %s: %w", r.st.Dir, err)
-		}
+		r.found(f)
 	}
-	r.found(f)
+	if r.opt.ReadOnly {
+		return nil
+	}
+	if err := truncateFile(r.env.FS, path, size); err != nil {
+		return fmt.Errorf("replay %s: %w", r.st.Dir, err)
+	}
 	return nil
 }
 

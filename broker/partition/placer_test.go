@@ -299,3 +299,31 @@ func TestPlacedRoom(t *testing.T) {
 		t.Fatalf("after a start: %d bytes of room, found %v", room(), rp.Findings())
 	}
 }
+
+// TestRoomIsNotSaved: a start keeps the batches that nobody was told of, whole, and none of the zeros behind them.
+func TestRoomIsNotSaved(t *testing.T) {
+	r, l, cfg := placing(t)
+	r.settle(r.behind(l, large("a")), 2)
+	if err := l.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	name, untold := l.path(logName(0)), large("b")
+	known, err := r.fs.Bytes(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	withRoom := func(b []byte) []byte { return append(b, make([]byte, 16*blockSize-len(b))...) }
+	for name, content := range map[string][]byte{name: slices.Concat(known[:l.segs[0].Size()], untold), l.path(logName(50)): untold, l.path(logName(60)): nil} {
+		if err := vfs.WriteFile(r.fs, name, withRoom(slices.Clone(content))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r.reopen(State{}, cfg); len(r.saved) != 2 {
+		t.Fatalf("%d files of evidence", len(r.saved))
+	}
+	for name, saved := range r.saved {
+		if !slices.Equal(saved, untold) {
+			t.Errorf("%s has %d bytes, the batch %d", name, len(saved), len(untold))
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 
+	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/vfs"
 )
 
@@ -19,6 +20,24 @@ func RoomAt(f io.ReaderAt, from, size int64) int64 {
 		return size
 	}
 	return zerosAt(f, from, size)
+}
+
+// WithoutRoom returns where the bytes end that are worth keeping of a .log from a batch's place on: not in its room, and not inside a batch that ends in zeros.
+func WithoutRoom(f io.ReaderAt, from, size int64) int64 {
+	used := RoomAt(f, from, size)
+	if used == size {
+		return size
+	}
+	var head [batch.HeaderSize]byte
+	for from < used {
+		_, _ = f.ReadAt(head[:], from)
+		h, err := batch.Parse(head[:])
+		if err != nil {
+			return used
+		}
+		from += int64(h.Size())
+	}
+	return min(from, size)
 }
 
 // zerosAt is RoomAt for a file of any size. What cannot be read is not taken for zeros.
