@@ -138,6 +138,10 @@ var causes = []cause{
 			corruptWith(finding.BadSum)(f) && f.Remedy == finding.Examine)
 	}, "A partition log is damaged (%s): the node starts, and reads of these offsets fail; cutting the partition there gives up what follows.",
 		"chronik wal truncate --dir {DIR} --partition {PARTITION} --offset {OFFSET}"},
+	{"log-end-unknown", func(f *finding.Finding) bool {
+		return f.Verdict == finding.Undecided && inDir(f, datadir.TopicsDir) && isLog(f)
+	},
+		"A partition log ends in what is no batch (%s), and no checkpoint says whether records were there: a plan judges it by the journal.", repairPlan},
 	{"undecided", func(f *finding.Finding) bool { return f.Verdict == finding.Undecided },
 		"The end of the journal is damaged (%s): an interrupted write, or rot in what may have been acknowledged; the node keeps what is intact, saves the bytes and serves on.",
 		"chronik serve --data-dir {DIR}"},

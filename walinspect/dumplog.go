@@ -20,7 +20,7 @@ func (d *dumper) topics(dir string) error {
 		if d.filter.Topic != "" && topic != d.filter.Topic || d.filter.Partition != nil && number != *d.filter.Partition {
 			continue
 		}
-		if err := d.partition(p); err != nil {
+		if err := d.partition(p); err != nil && !d.t.deletedMeanwhile(err) {
 			return err
 		}
 	}
@@ -40,7 +40,7 @@ func (d *dumper) partition(dir string) error {
 		if d.filter.LastOffset != nil && base > *d.filter.LastOffset {
 			break
 		}
-		if err := d.logFile(filepath.Join(dir, segment.Log.Name(base))); err != nil {
+		if err := d.logFile(filepath.Join(dir, segment.Log.Name(base))); err != nil && !d.t.deletedMeanwhile(err) {
 			return err
 		}
 	}

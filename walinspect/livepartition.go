@@ -1,14 +1,25 @@
 package walinspect
 
 import (
+	"errors"
+	"io/fs"
 	"path/filepath"
 
 	"chronik.dev/chronik/broker/finding"
+	"chronik.dev/chronik/broker/recovery"
 	"chronik.dev/chronik/broker/wal"
 )
 
 // looks is how often something is looked at that a running node keeps changing.
 const looks = 5
+
+// overtaken says whether an error may mean no more than that a running node has given back a file of its journal meanwhile.
+func (t *Target) overtaken(err error) bool {
+	return t.live && (errors.Is(err, recovery.ErrUnreadable) || errors.Is(err, recovery.ErrOldCheckpoint))
+}
+
+// deletedMeanwhile says whether a segment that was listed a moment ago cannot be opened because a running node has deleted it.
+func (t *Target) deletedMeanwhile(err error) bool { return t.live && errors.Is(err, fs.ErrNotExist) }
 
 // checkpointed is the LSN of the newest checkpoint, 0 without one.
 func (t *Target) checkpointed() wal.LSN {

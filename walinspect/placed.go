@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/datadir"
+	"chronik.dev/chronik/broker/finding"
 	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/wal"
@@ -122,11 +123,56 @@ func (d *dumper) placedDamage(f *wal.Frame) string {
 	return ""
 }
 
+// placedBatches reports the batches that a partition's files alone should hold and do not, as far as the target has these files. Neighbours are one finding.
+func (v *verifier) placedBatches(st *partition.State) {
+	t, o := v.t, v.owing()[frameOf{st.ID, st.Partition}]
+	if o == nil {
+		return
+	}
+	var found []finding.Finding
+	for _, b := range o.batches {
+		name := filepath.Join(datadir.TopicsDir, st.Dir, segment.Log.Name(b.Base))
+		if !t.includes(name) {
+			continue
+		}
+		why := o.differs(t, name, b.Placement)
+		if why == "" || why == fileMissing && slices.ContainsFunc(st.Segments, func(s partition.SegmentState) bool { return s.Base == b.Base && s.Size > 0 }) {
+			continue // sound, or part of what missingLog says
+		}
+		if n := len(found) - 1; n >= 0 && found[n].File == name && *found[n].LastOffset+1 == b.first {
+			found[n].Length, found[n].LastOffset = b.Pos+int64(b.Size)-found[n].Offset, &b.last
+			continue
+		}
+		found = append(found, finding.Finding{
+			Code: finding.PartitionStopped, Verdict: finding.Corrupt, File: name, Offset: b.Pos, Length: int64(b.Size), Topic: st.Topic, Partition: &st.Partition,
+			FirstOffset: &b.first, LastOffset: &b.last, Next: "chronik doctor " + quote(t.Root),
+			Evidence: fmt.Sprintf("the batch at offset %d is in this file alone, and %s; a start stops the partition", b.first, why),
+		})
+	}
+	for _, f := range found {
+		f.Record = fmt.Sprintf("batches of offsets %d-%d", *f.FirstOffset, *f.LastOffset)
+		v.report(f)
+	}
+}
+
+// includes says whether a .log of a data directory, by its name there, is part of a target below topics/.
+func (t *Target) includes(name string) bool {
+	switch t.Kind {
+	case LogFile:
+		return t.rel(t.segment) == name
+	case PartitionDir:
+		return t.rel(filepath.Clean(t.Path)) == filepath.Dir(name)
+	}
+	return true
+}
+
+const fileMissing = "the file is missing"
+
 // differs says why a start would not find a batch in a file; nothing if it would.
 func (o *owed) differs(t *Target, name string, at partition.Placement) string {
 	file, err := t.fs.OpenFile(t.abs(name), os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "the file is missing"
+		return fileMissing
 	}
 	if err != nil {
 		return "cannot be read: " + err.Error()

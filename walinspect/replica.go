@@ -67,6 +67,15 @@ func (t *Target) replicas() ([]*replica, error) {
 
 // served lists what a start of the node would have.
 func (t *Target) served() (all []*replica, err error) {
+	for range looks {
+		if all, err = t.servedNow(); !t.overtaken(err) {
+			break
+		}
+	}
+	return all, err
+}
+
+func (t *Target) servedNow() (all []*replica, err error) {
 	_, err = recovery.Check(recovery.CheckOptions{FS: t.fs, Dir: t.Root, DirID: t.dirID, Durable: t.live, Partition: func(o recovery.Outcome) {
 		r := &replica{t: t, topic: o.Files.Topic, number: o.Files.Partition, dir: filepath.Join(t.Root, datadir.TopicsDir, o.Files.Dir), state: &o.Files, id: o.Files.Identity,
 			start: o.LogStart, high: o.Files.HighWatermark}
@@ -152,6 +161,9 @@ func (r *replica) batches() iter.Seq2[batch.Header, []byte] {
 }
 
 func (r *replica) fail(err error) {
+	if r.t.overtaken(err) || r.t.deletedMeanwhile(err) {
+		err = fmt.Errorf("%s: %w (%v); try again", r.t.Path, ErrMoving, err)
+	}
 	if !errors.Is(err, errStopped) {
 		r.failure = err
 	}

@@ -213,7 +213,7 @@ func (s *scanner) describe(path string, size int64) Entry {
 	case name == reserveName && (parent == datadir.WalDir || parent == datadir.RaftDir):
 		return Entry{Kind: "space reserve", Note: "given up when the disk is full"}
 	case name == partition.UnsyncedFile && parent == datadir.WalDir:
-		return Entry{Kind: "mark", Note: "the last sync of the partition files did not succeed"}
+		return Entry{Kind: "mark", Note: "a sync of the partition files was begun since the last checkpoint; the next start does not rely on it"}
 	case parent == datadir.SnapshotsDir:
 		return Entry{Kind: "Raft snapshot"}
 	case s.below(path, datadir.EvidenceDir):

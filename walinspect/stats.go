@@ -172,6 +172,9 @@ func (s *stats) dataDir() error {
 	starts := map[partition.Identity]int64{}
 	for try := 1; ; try++ {
 		outcomes, checkpoint, err := s.replay(starts)
+		if s.t.overtaken(err) && try < statsTries {
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -341,10 +344,7 @@ func (s *stats) file(p *place, base, size, from int64) error {
 			s.v.partitionFinding(p, f)
 		}
 	})
-	if err != nil && s.t.live && errors.Is(err, fs.ErrNotExist) {
-		return nil // retention, meanwhile
-	}
-	if err != nil {
+	if err != nil && !s.t.deletedMeanwhile(err) {
 		s.v.report(s.t.unreadable(path, "segment", err))
 	}
 	return nil

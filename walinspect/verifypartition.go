@@ -213,9 +213,9 @@ func (v *verifier) segment(p *place, sums *guard, base, size, next int64) (int64
 	return sum.NextOffset, nil
 }
 
-// mayHaveGrown says whether a partition's files can be newer than the checkpoint: the journal has later frames of it, or was not read.
+// mayHaveGrown says whether a partition's files can be newer than the checkpoint: the journal has later frames of it, or was not read, or they are held for it.
 func (v *verifier) mayHaveGrown(p *place) bool {
-	return p.state != nil && (v.grown == nil || v.grown[filepath.Base(p.dir)])
+	return p.state != nil && (p.state.Held != 0 || v.grown == nil || v.grown[filepath.Base(p.dir)])
 }
 
 // listed is where the checkpoint lists a segment, -1 if it does not.

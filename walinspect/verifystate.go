@@ -205,7 +205,7 @@ func (v *verifier) check(deep bool) (*recovery.Report, error) {
 			},
 		})
 		stopped := slices.ContainsFunc(report.Partitions, func(p recovery.PartitionReport) bool { return p.Status == recovery.Stopped })
-		if t.live && tries < looks && (stopped || t.checkpointed() != before) {
+		if tries < looks && (t.overtaken(err) || t.live && (stopped || t.checkpointed() != before)) {
 			continue // a checkpoint since has freed what the one before needs, or a file was replaced between the journal and it
 		}
 		if err != nil {
@@ -222,8 +222,17 @@ func (v *verifier) check(deep bool) (*recovery.Report, error) {
 
 // judgeFiles is check for a target that is a part of a data directory. Where the journal cannot be read, the checkpoint alone must do.
 func (v *verifier) judgeFiles() {
-	if v.t.Root != "" && !v.t.Kafka && v.level != Fast {
-		_, _ = v.check(false) // findings of other parts are theirs
+	if v.t.Root == "" || v.t.Kafka || v.level == Fast {
+		return
+	}
+	report, err := v.check(false) // findings of other parts are theirs
+	if err != nil || v.t.live {
+		return
+	}
+	for i := range report.Partitions {
+		if r := &report.Partitions[i]; r.Status == recovery.Stopped && v.files[r.Name()] != nil {
+			v.placedBatches(v.files[r.Name()])
+		}
 	}
 }
 

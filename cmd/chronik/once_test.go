@@ -1,8 +1,10 @@
 package main
 
 import (
+	"archive/zip"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -186,4 +189,40 @@ func TestCutLog(t *testing.T) {
 	if read != 200-lost {
 		t.Errorf("%d records are left of 200, %d were to be lost", read, lost)
 	}
+}
+
+// TestStoppedForRotWrittenOnce: a copy of a partition that stops for such a batch is no other than its source, what its files hold behind the checkpoint is neither
+// damage nor left over, and a plan gives up that batch alone.
+func TestStoppedForRotWrittenOnce(t *testing.T) {
+	all := t.TempDir()
+	r, err := zip.OpenReader(upgrades + "/2026-12-room.zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.CopyFS(all, &r.Reader), r.Close()); err != nil {
+		t.Fatal(err)
+	}
+	dir, again := filepath.Join(all, "placing"), filepath.Join(all, "again")
+	name := filepath.Join(dir, "topics", "large-0", "00000000000000000000.log")
+	raw, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw[3_900_000] ^= 1 // in offsets 480 to 503
+	if err := vfs.WriteFile(vfs.OS, name, raw); err != nil {
+		t.Fatal(err)
+	}
+	says := func(args string, want, never string) {
+		t.Helper()
+		out, _ := exec.Command("chronik", strings.Fields(args)...).CombinedOutput()
+		if !bytes.Contains(out, []byte(want)) || bytes.Contains(out, []byte(never)) {
+			t.Errorf("chronik %s is to say %q, and not %q:\n%s", args, want, never, out)
+		}
+	}
+	says("wal replay "+dir+" --skip-damaged --to-dir "+again, " 0 different", "differ from")
+	if err := os.WriteFile(filepath.Join(again, "topics", "large-0", "00000000000000001000.log"), nil, 0o600); err != nil { // as a roll leaves it
+		t.Fatal(err)
+	}
+	says("wal verify --deep "+again, "partition: stopped", "unknown-file")
+	says("repair plan --dir "+again, "large-0: 24 records, 480 to 503", "cannot be said")
 }

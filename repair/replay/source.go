@@ -116,6 +116,8 @@ func (s *source) judge() {
 		l := Loss{Topic: p.Topic, Partition: p.Identity.Partition, First: p.End, Last: -1, Verdict: string(finding.Corrupt), Detail: p.Reason}
 		if p.Status == recovery.Uncertain {
 			l.Verdict = string(finding.Undecided)
+		} else {
+			l.Detail += "; the partition is stopped: chronik repair plan says which records it can go on with"
 		}
 		s.lost = append(s.lost, l)
 	}

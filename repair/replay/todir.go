@@ -139,8 +139,8 @@ func (b *builder) survey() error {
 				return err
 			}
 		}
-		if p.Truncated {
-			continue // what follows the checkpoint may be from before the cut
+		if p.Truncated || p.Status == recovery.Stopped {
+			continue // what follows the checkpoint may be from before the cut, or waits for a decision in the copy too
 		}
 		if err := s.afterCheckpoint(p, d.add); err != nil {
 			return err

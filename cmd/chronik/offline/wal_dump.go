@@ -240,6 +240,8 @@ func itemLine(b *strings.Builder, i *walinspect.Item) {
 	switch {
 	case i.Type == wal.RaftEntry.String():
 		fmt.Fprintf(b, " index=%d term=%d", i.First, i.Last)
+	case i.Item == "batch" && i.Last < i.First: // damage that no batch follows
+		fmt.Fprintf(b, " offsets=%d-", i.First)
 	case i.Type == wal.Batch.String() || i.Type == wal.Placed.String() || i.Item == "batch" || i.Last > i.First:
 		fmt.Fprintf(b, " offsets=%d-%d", i.First, i.Last)
 	default:
