@@ -62,12 +62,16 @@ func writeSmall(fsys vfs.FS, path string, data []byte) error {
 	return fsys.Rename(path+vfs.TempSuffix, path)
 }
 
-// writeMetadata writes partition.metadata unless it is there with the same content.
+// writeMetadata writes partition.metadata unless it is there with the same content. That of another topic is replaced durably: a power loss may have brought back the
+// directory of an earlier one, whose id must not stand beside the records that follow.
 func writeMetadata(fsys vfs.FS, dir string, id [16]byte) error {
 	path := filepath.Join(dir, segment.MetaFileName)
 	if have, err := vfs.ReadFile(fsys, path, maxSmallFile); err == nil {
-		if got, err := segment.DecodeMetadata(have); err == nil && got == id {
+		switch got, err := segment.DecodeMetadata(have); {
+		case err == nil && got == id:
 			return nil
+		case err == nil:
+			return vfs.WriteFile(fsys, path, segment.EncodeMetadata(id))
 		}
 	}
 	return writeSmall(fsys, path, segment.EncodeMetadata(id))

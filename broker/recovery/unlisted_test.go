@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/vfs"
 )
 
@@ -47,5 +49,24 @@ func TestUnlistedPartitionIsReadBack(t *testing.T) {
 	got := n.read(n.logs["a-0"])
 	if want = slices.Delete(want, 2, 4); !slices.Equal(got, want) {
 		t.Fatalf("%v, want %v", got, want)
+	}
+}
+
+// TestDirectoryOfAnEarlierTopic: a power loss brings back the directory of a topic that had the same name. The start that puts the records of the new one there
+// leaves no moment at which a second loss would pair them with the old id, as a journal from before would.
+func TestDirectoryOfAnEarlierTopic(t *testing.T) {
+	n := newNode(t)
+	n.produce(n.create("a", 2), 1, "new-")
+	n.crash(vfs.All)
+	dir := root + "/topics/a-0"
+	if err := vfs.WriteFile(n.fs, dir+"/"+segment.MetaFileName, segment.EncodeMetadata([16]byte{1})); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.boot(false); err != nil {
+		t.Fatal(err)
+	}
+	n.crash(vfs.None)
+	if id, err := partition.TopicID(n.fs, dir); err != nil || id != [16]byte{2} {
+		t.Fatalf("the directory is of topic %x, %v", id, err)
 	}
 }
