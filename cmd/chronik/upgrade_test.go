@@ -362,13 +362,7 @@ func writeUpgrade(t *testing.T, name string) {
 	use("produce accounts after the stop")
 	use("topic create large --partitions 2 --set retention.ms=-1")
 	bulk(t, n, "large", 2, 1<<20, n.kill)
-	newest, err := os.ReadFile(filepath.Join(dir, "topics", "large-0", "00000000000000000000.log"))
-	if err != nil || !bytes.HasSuffix(newest, make([]byte, vfs.Block)) {
-		t.Fatalf("the killed node left no room behind its large batches (%v): try again, on ext4 or XFS", err)
-	}
-	if err := os.CopyFS(filepath.Join(all, "placing"), os.DirFS(dir)); err != nil {
-		t.Fatal(err)
-	}
+	copyWithRoom(t, dir, filepath.Join(all, "placing"))
 	n = serveOn(t, dir, small...)
 	keep("placing")
 	n.kill()
@@ -377,7 +371,22 @@ func writeUpgrade(t *testing.T, name string) {
 	n = serveOn(t, killed, small...)
 	keep("killed")
 	n.kill()
+	pack(t, all, name)
+}
 
+// copyWithRoom copies the directory of a node that was killed amid large batches, before any start has cut the zeros behind them.
+func copyWithRoom(t *testing.T, dir, into string) {
+	newest, err := os.ReadFile(filepath.Join(dir, "topics", "large-0", "00000000000000000000.log"))
+	if err != nil || !bytes.HasSuffix(newest, make([]byte, vfs.Block)) {
+		t.Fatalf("the killed node left no room behind its large batches (%v): try again, on ext4 or XFS", err)
+	}
+	if err := os.CopyFS(into, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// pack makes an archive in testdata/upgrade of a directory.
+func pack(t *testing.T, all, name string) {
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
 	if err := errors.Join(w.AddFS(os.DirFS(all)), w.Close(), os.MkdirAll(upgrades, 0o755)); err != nil {
