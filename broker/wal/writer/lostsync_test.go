@@ -1,6 +1,7 @@
 package writer
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -98,4 +99,41 @@ func loseSync(t *testing.T, closed bool, fault vfs.Fault) (failed bool) {
 	}
 	kill(l)
 	return failed
+}
+
+// TestResumeSyncsWhatItRead: a process was killed before the sync of its last group. The next one has that on the disk before it begins a segment behind it.
+func TestResumeSyncsWhatItRead(t *testing.T) {
+	disk := vfs.NewMem(1)
+	o := testOptions(disk, "/wal", 1)
+	o.Buffered, o.Still = true, true
+	l, err := Create(o)
+	must(t, err)
+	var killed *vfs.Mem
+	name := l.segmentPath(1)
+	durable := func(m *vfs.Mem) bool {
+		seen, _ := m.Bytes(name)
+		kept, _ := m.CrashMode(rand.New(rand.NewPCG(1, 1)), vfs.None).Bytes(name)
+		return bytes.Equal(seen, kept)
+	}
+	disk.SetHook(func(vfs.Op) {
+		if killed == nil && !durable(disk) {
+			killed = disk.Kill()
+		}
+	})
+	appendAll(t, l, testFrame(1, 0, 100))
+	must(t, l.Close())
+	if killed == nil {
+		t.Fatal("no moment between a write and its sync")
+	}
+	o.FS = killed
+	inv, _ := readAll(t, inspectOptions(o))
+	killed.SetHook(func(op vfs.Op) {
+		if op.Kind == vfs.OpCreate && !durable(killed) {
+			t.Errorf("%s, and a power loss would still change %s", op, name)
+		}
+	})
+	l, err = resume(o, inv, inspector.CutNote{})
+	must(t, err)
+	killed.SetHook(nil)
+	must(t, l.Close())
 }
