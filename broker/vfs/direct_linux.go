@@ -83,7 +83,7 @@ func (q *kernelQueue) open(b *blocks) (fd int, err error) {
 	if err != nil {
 		return 0, directError("open", b.name, err)
 	}
-	if b.grow > 0 && !mixesDirect(fd) {
+	if !mixesDirect(fd) {
 		err = ErrDirect
 	} else if b.grow > 0 {
 		err = uninterrupted(func() error { return unix.Fallocate(fd, 0, b.off, b.grow-b.off) })
