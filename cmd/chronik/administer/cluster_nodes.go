@@ -20,7 +20,10 @@ func newClusterDrain(a *output.App) *cobra.Command {
 		Use:   "drain NODE",
 		Short: "Move every replica from a node to the others",
 		Long: `Move every replica from a node to the others, which have to be as many as a partition has replicas, or --fewer-replicas gives such a partition one on each of them. Everything is served all
-the while. When 'chronik partition reassign status' ends with 0, the node can be stopped for good and forgotten with 'chronik cluster remove-node'.`,
+the while. When 'chronik partition reassign status' ends with 0, the node can be stopped for good and
+forgotten with 'chronik cluster remove-node'.
+
+A drain that would reduce the number of replicas is refused while another node is down.`,
 		Example: "  chronik cluster drain 4\n  chronik cluster drain 3 --fewer-replicas",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -50,6 +53,9 @@ func drain(a *output.App, s *session, node int32, fewer bool) error {
 	if len(others) == 0 {
 		return output.Refusedf("node %d is the only one that is up: start another one first", node)
 	}
+	if err := refuseShrinkWhileDown(s, &meta, node, len(others)); err != nil {
+		return err
+	}
 	tooMany := func(p kadm.PartitionDetail) bool {
 		return slices.Contains(p.Replicas, node) && len(p.Replicas) > len(others)
 	}
@@ -67,6 +73,29 @@ func drain(a *output.App, s *session, node int32, fewer bool) error {
 		return err
 	}
 	a.Hint("When 'chronik partition reassign status' ends with 0, stop node %d, and forget it: chronik cluster remove-node %[1]d", node)
+	return nil
+}
+
+// refuseShrinkWhileDown refuses a drain for which the running nodes are too few while another node is down. That node
+// may only be restarting, and it would lose its replicas or not get the ones that it should.
+func refuseShrinkWhileDown(s *session, meta *kadm.Metadata, node int32, running int) error {
+	st := &clusterStatus{}
+	s.nodes(st, meta)
+	down := without(st.down(), []int32{node})
+	if len(down) == 0 {
+		return nil
+	}
+	for _, t := range meta.Topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			if slices.Contains(p.Replicas, node) && len(p.Replicas) > running {
+				which, _ := nodesNamed(down)
+				return output.Refusedf("%s-%d would be left with %s, because only nodes that run can take replicas: "+
+					"start %s first; to give up the replicas there: "+
+					"chronik partition reassign plan --replicas %d --onto NODES",
+					t.Topic, p.Partition, output.Counted(running, "replica"), which, running)
+			}
+		}
+	}
 	return nil
 }
 
