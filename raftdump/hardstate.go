@@ -83,12 +83,12 @@ func (d *Dir) HardState() (*HardState, error) {
 	}
 	if report.Damage != nil {
 		h.Why = append(h.Why, fmt.Sprintf("a node would not start on it: %s; lost: %s", report.Damage.Reason, report.Damage.Lost))
-		switch {
-		case s.several():
+		if s.several() {
 			h.Why = append(h.Why, "in a group of several this member could vote twice; it rejoins as a learner, with an empty raft/ and under a new member id")
 			h.Next = "chronik raft verify " + words.Quote(d.Path)
-		case d.Root != "":
-			h.Next = "chronik " + verbRepair + " " + words.Quote(d.Root)
+		}
+		if d.Root != "" {
+			h.Next = d.repairCommand()
 		}
 		return h, d.started()
 	}

@@ -18,6 +18,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/raftlog"
 	"chronik.dev/chronik/broker/statefile"
@@ -45,6 +46,10 @@ type Dir struct {
 	Path string // raft/
 	Root string // the data directory; empty if raft/ stands alone, which leaves rules about identity and journal out
 	Live bool   // the node may be running: what changes between two looks is no finding
+
+	// Settings are the node's properties files. If they are nil, Membership looks for them in SettingsFS, or in FS.
+	Settings   *config.NodeFiles
+	SettingsFS vfs.FS
 }
 
 // Open recognises a path. Errors: vfs.ErrLocked if a node runs on the directory and Live is not set, ErrUnknown, and those of the disk.

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"chronik.dev/chronik/broker/datadir"
@@ -120,16 +121,25 @@ func (v *verifier) run(deep bool) error {
 	return nil
 }
 
-// lead names the repair for what keeps a node from starting, where there is one: in a group of one.
+// lead names the next step for findings that keep a node from starting.
 func (v *verifier) lead() {
-	if v.d.Root == "" || v.s.several() {
+	if v.d.Root == "" {
 		return
 	}
+	next := sync.OnceValue(v.d.repairCommand)
 	for i := range v.found {
 		if f := &v.found[i]; Grave(f) {
-			f.Next = v.d.command(verbRepair)
+			f.Next = next()
 		}
 	}
+}
+
+// repairCommand is the next step for Raft state that no node starts on. A member rejoins its cluster when it starts.
+func (d *Dir) repairCommand() string {
+	if m := d.Membership(); m.Member {
+		return m.ServeCommand()
+	}
+	return d.command(verbRepair)
 }
 
 func (v *verifier) summarise(report *raftlog.Report) {

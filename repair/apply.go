@@ -180,6 +180,7 @@ func (s *session) admit(o ApplyOptions) error {
 // accept checks the loss that the operator agreed to.
 func (s *session) accept(n *int64) error {
 	switch {
+	case n != nil && s.plan.LossCertain != nil && *n == *s.plan.LossCertain:
 	case n != nil && *n != s.plan.LossTotal:
 		return fmt.Errorf("%w: --accept-loss %s, but the plan loses %s", ErrRefused, LossText(*n), LossText(s.plan.LossTotal))
 	case n == nil && len(s.plan.NeedsAccept) > 0:

@@ -37,15 +37,19 @@ const idsPerMilli = 1 << 10
 // give replaces it; raft/ may be gone, or another directory's. What is lost is named, and topics that the journal knows are kept. In a group of several it is
 // refused with ErrRefused: such a member could vote twice in one term. Sound state is ErrNothing.
 func HardState(d *Draft) error {
+	membership := d.membership()
 	if err := d.foreignRaft(); err != nil {
 		return err
 	}
 	if err := d.manifest(datadir.RaftDir, wal.Raft); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	dir := &raftdump.Dir{FS: d.FS, Path: d.Path(datadir.RaftDir), Root: d.Dir}
+	dir := &raftdump.Dir{FS: d.FS, Path: d.Path(datadir.RaftDir), Root: d.Dir, SettingsFS: d.base}
 	wrong, err := gravest(dir)
 	if err != nil || wrong == nil {
+		return err
+	}
+	if err := d.refuseRaftChange(membership); err != nil {
 		return err
 	}
 	r, err := dir.Remains()
@@ -54,7 +58,8 @@ func HardState(d *Draft) error {
 	}
 	if len(r.Members) != 1 || r.Members[0] != r.Member {
 		return fmt.Errorf("%w: the group is %s and this is member %x: in a group of several, a member whose Raft state is damaged could vote twice in one "+
-			"term and elect two leaders; let it rejoin as a learner, with an empty raft/ and under a new member id", ErrRefused, hexes(r.Members), r.Member)
+			"term and elect two leaders; start it, and it rejoins as a learner; if no other node is left, "+
+			"move raft/ out of the directory and plan again", ErrRefused, hexes(r.Members), r.Member)
 	}
 	r.Term = max(r.Term, raftlog.FoundingTerm)
 	hard := &raftpb.HardState{Term: new(r.Term + 1), Vote: new(uint64(0)), Commit: new(min(r.Commit, r.Last))}
@@ -133,6 +138,7 @@ func loseRaft(d *Draft, r *raftdump.Remains) (ids int64) {
 		d.Lose(Loss{What: "Raft entries", First: raftlog.FoundingIndex + 1, Last: LossUnknown, Count: LossUnknown, Acknowledged: AckUnknown,
 			Note: "configuration of topics, brokers and cluster; users, ACLs and quotas; deletions that were not carried out yet"})
 		d.Say("nothing is left of the metadata: which members and brokers there were is not known, and this plan is only right for a node that was alone")
+		d.Say("do not apply it to a member of a cluster: start that node with its usual settings, and it rejoins")
 		d.Say("users, ACLs and quotas are lost: where clients log in with a password, nobody can until there are users again (docs/security.md, Locked out)")
 		d.Needs("the metadata are lost, but for the topics that are on this disk")
 		return d.Now.UnixMilli() * idsPerMilli

@@ -244,7 +244,7 @@ func TestHardStateOfSeveral(t *testing.T) {
 	must(t, left.Flip(root+"/raft/hardstate.1", 60, 1))
 	old := treeHash(t, left)
 	_, err = New(Options{FS: left, Dir: root, Verb: "raft hardstate repair"}, HardState)
-	wantIs(t, err, ErrRefused, "rejoin as a learner")
+	wantIs(t, err, ErrRefused, "rejoins as a learner")
 	if treeHash(t, left) != old {
 		t.Fatal("a refusal changed the directory")
 	}
@@ -255,7 +255,7 @@ func TestHardStateOfSeveral(t *testing.T) {
 		}
 	}
 	_, err = New(Options{FS: left, Dir: root, Verb: "raft hardstate repair"}, HardState)
-	wantIs(t, err, ErrRefused, "rejoin as a learner")
+	wantIs(t, err, ErrRefused, "rejoins as a learner")
 }
 
 // TestOneVerdict checks that `wal verify` on a data directory and `raft verify` say the same of Raft's state.

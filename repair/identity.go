@@ -12,9 +12,9 @@ import (
 	"chronik.dev/chronik/broker/statefile"
 )
 
-// Identity rebuilds the identity if no copy of it can be used, or if it is another directory's: every state file below names the directory, the
-// metadata name the cluster, and in a group of one also the node and its Raft member id. It is refused with ErrRefused if the files below are of
-// different directories, and in a group of several, where nothing here says which of the members this one is.
+// Identity rebuilds the identity if no copy of it can be used, or if it is another directory's: every state file
+// below names the directory, and the metadata names the cluster, the node and its Raft member ID. It is refused with
+// ErrRefused if the files below are of different directories, or if the metadata does not say which member this is.
 func Identity(d *Draft) error {
 	owners := d.owners()
 	switch _, err := datadir.Inspect(d.FS, d.Dir); {
@@ -28,25 +28,49 @@ func Identity(d *Draft) error {
 		d.Say("the identity is that of directory %s, and everything below is of another one", hexID(d.DirID))
 	}
 	if len(owners) != 1 {
-		return fmt.Errorf("%w: the identity cannot be used, and what is below does not say whose directory this is: %s; restore identity.0 from a backup", ErrRefused,
-			listOwners(owners))
+		return fmt.Errorf("%w: the identity cannot be used, and what is below does not say whose directory this is: "+
+			"%s; %s", ErrRefused, listOwners(owners), identityAdvice)
 	}
 	d.DirID, d.plan.DirectoryID = owners[0].id, ""
 	v, err := d.readRaft(math.MaxUint64)
 	if err != nil {
-		return fmt.Errorf("the identity is to be rebuilt from the metadata, and they cannot be read: %w; restore identity.0 from a backup", err)
+		return fmt.Errorf("the identity is to be rebuilt from the metadata, and they cannot be read: %w; %s", err,
+			identityAdvice)
 	}
-	if len(v.voters) != 1 || len(v.after.Brokers) != 1 {
-		return fmt.Errorf("%w: the metadata know %d members and %d brokers, and which of them this one is cannot be said; restore identity.0 from a backup",
-			ErrRefused, len(v.voters), len(v.after.Brokers))
+	id := datadir.Identity{ClusterID: v.after.ClusterID, DirectoryID: d.DirID, Founded: true}
+	var found bool
+	if id.NodeID, id.MemberID, found = v.memberOf(d.DirID); !found {
+		return fmt.Errorf("%w: the metadata lists %d members and %d brokers, but not which of them this is; %s",
+			ErrRefused, len(v.members), len(v.after.Brokers), identityAdvice)
 	}
-	id := datadir.Identity{ClusterID: v.after.ClusterID, DirectoryID: d.DirID, MemberID: v.voters[0], Founded: true}
-	for n := range v.after.Brokers {
-		id.NodeID = n
+	if len(v.members) > 1 {
+		d.Say("this node is a member of a cluster: instead of this plan it can start with an empty data directory " +
+			"and copy its replicas from the other nodes, which loses partitions that have no other replica")
 	}
 	d.Say("it is rebuilt: directory %s, which %s name; cluster %s, node %d and Raft member %x, as the metadata say", hexID(id.DirectoryID),
 		strings.Join(owners[0].files, ", "), id.ClusterID, id.NodeID, id.MemberID)
 	return datadir.Restore(d.FS, d.Dir, id, uint64(d.Now.UnixMilli()))
+}
+
+// identityAdvice is the next step where the identity cannot be rebuilt.
+const identityAdvice = "restore identity.0 from a backup; a member of a cluster can instead move this directory " +
+	"aside and start with an empty one, and it copies its replicas from the other nodes"
+
+// memberOf returns the node and the Raft member that are registered with a data directory. A member that no broker
+// has registered may be this directory under a newer member ID, so the answer is then unknown.
+func (v *raftView) memberOf(directory [16]byte) (node int32, member uint64, found bool) {
+	registered := map[uint64]bool{}
+	for _, b := range v.after.Brokers {
+		if len(v.members) == 1 && len(v.after.Brokers) == 1 {
+			return b.NodeID, v.members[0], true
+		}
+		registered[b.Member] = true
+		if b.Directory == directory {
+			node, member = b.NodeID, b.Member
+		}
+	}
+	unregistered := slices.ContainsFunc(v.members, func(m uint64) bool { return !registered[m] })
+	return node, member, slices.Contains(v.members, member) && !unregistered
 }
 
 // owner is a directory id, and the files that name it.

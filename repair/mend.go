@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/raftlog"
 	"chronik.dev/chronik/broker/recovery"
 	"chronik.dev/chronik/broker/statefile"
+	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/wal"
 	"chronik.dev/chronik/broker/wal/inspector"
 	"chronik.dev/chronik/broker/wal/writer"
@@ -78,6 +80,11 @@ func (d *Draft) journal() (gone string, err error) {
 		return "", err
 	case named && owner != d.DirID && sure && raft == d.DirID:
 		gone = fmt.Sprintf("the journal is of directory %s, and this one's is gone", hexID(owner))
+	case len(inv.Segments) > 0 && d.journalIsOlder():
+		gone = "wal/ is older than the partition logs"
+		if err := vfs.RemoveAll(d.FS, dir); err != nil {
+			return "", err
+		}
 	case len(inv.Segments) > 0:
 		return "", d.manifest(datadir.WalDir, wal.Journal)
 	default:
@@ -99,6 +106,14 @@ func (d *Draft) journal() (gone string, err error) {
 	}
 	d.Say("%s: a new one begins at LSN %d, above every one that was given out", gone, first)
 	return gone, nil
+}
+
+// journalIsOlder reports whether the partition files prove that wal/ was restored from an earlier time.
+func (d *Draft) journalIsOlder() bool {
+	o := recovery.CheckOptions{FS: d.FS, Dir: d.Dir, DirID: d.DirID, Existing: d.membership().TopicName}
+	report, err := recovery.Check(o)
+	newer := func(p recovery.PartitionReport) bool { return p.Code == finding.TailCut }
+	return errors.Is(err, recovery.ErrOlderJournal) || err == nil && slices.ContainsFunc(report.Partitions, newer)
 }
 
 // reindexAdopted rebuilds what is derived from the batches in the partitions whose state was rebuilt.

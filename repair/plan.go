@@ -49,6 +49,10 @@ type Plan struct {
 	NeedsAccept  []string         `json:"needsAccept,omitempty"`  // rules that only --accept-loss LossTotal passes
 	After        []string         `json:"after,omitempty"`        // what a start of the node will still find wrong; empty: nothing
 
+	// LossCertain is set by a recovery from quorum loss: the records that the survivors know to be lost, where
+	// LossTotal also covers what they cannot know. --accept-loss takes either.
+	LossCertain *int64 `json:"lossCertain,omitempty"`
+
 	Inputs []Input `json:"inputs"` // what the decision read and what the steps change
 	Steps  []Step  `json:"steps"`
 }

@@ -3,6 +3,7 @@ package repair
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -17,6 +18,7 @@ import (
 type raftView struct {
 	report        *raftlog.Report
 	voters        []uint64
+	members       []uint64 // voters and learners
 	before, after *metadata.Image
 	entries       []string // that would go, in words
 }
@@ -36,7 +38,9 @@ func (d *Draft) readRaft(index uint64) (v *raftView, err error) {
 	if err != nil {
 		return nil, err
 	}
-	v = &raftView{report: report, voters: snap.GetMetadata().GetConfState().GetVoters()}
+	conf := snap.GetMetadata().GetConfState()
+	v = &raftView{report: report, voters: conf.GetVoters()}
+	v.members = slices.Concat(v.voters, conf.GetVotersOutgoing(), conf.GetLearners(), conf.GetLearnersNext())
 	state := metadata.New()
 	if err := state.Restore(snap.GetData()); err != nil {
 		return nil, fmt.Errorf("metadata snapshot at index %d: %w", snap.GetMetadata().GetIndex(), err)
@@ -96,6 +100,10 @@ func TruncateRaft(d *Draft, index uint64) error {
 	}
 	if index > v.report.Last {
 		return fmt.Errorf("%w: Raft's log ends at index %d, before %d", ErrNothing, v.report.Last, index)
+	}
+	// Entries above the local commit index may have been acknowledged to the leader, and committed because of that.
+	if err := d.refuseRaftChange(d.membership()); err != nil {
+		return err
 	}
 	committed := index <= v.report.Commit
 	if committed && len(v.voters) != 1 {

@@ -67,6 +67,8 @@ func (d *Draft) explain(r *quorum.Recovery, me int) {
 	for _, line := range r.Lacks {
 		d.Say("%s", line)
 	}
+	d.clusterWide = true
+	d.plan.LossCertain = certainLoss(r.Fates)
 	for i := range r.Fates {
 		f := &r.Fates[i]
 		if f.Lost == 0 {
@@ -78,7 +80,27 @@ func (d *Draft) explain(r *quorum.Recovery, me int) {
 		}
 		d.Lose(l)
 	}
+	if r.MayBeStale {
+		d.Lose(Loss{What: "Raft entries", First: int64(r.LastKnown) + 1, Last: LossUnknown, Count: LossUnknown,
+			Acknowledged: AckUnknown, Note: "topics, configurations, users and ACLs that the survivors never heard of"})
+	}
 	d.Needs("%s can never come back with what only they have", members(r.Dead))
+}
+
+// certainLoss counts the records that the survivors know to be lost. It returns nil if they know of a loss that they
+// cannot count.
+func certainLoss(fates []quorum.Fate) *int64 {
+	var total int64
+	for i := range fates {
+		switch f := &fates[i]; {
+		case f.MayBeStale:
+		case f.Lost == quorum.Unknown:
+			return nil
+		default:
+			total += f.Lost
+		}
+	}
+	return &total
 }
 
 // members lists members for people.

@@ -68,6 +68,10 @@ type Draft struct {
 	DirID [16]byte
 	// Now is the time that the plan carries.
 	Now time.Time
+	// Standalone is the operator's statement that no other node of the directory's cluster is left.
+	Standalone bool
+
+	clusterWide bool // the loss is the cluster's, not that of this node's replicas
 
 	plan *Plan
 	base vfs.FS // what FS is an overlay of: the directory as it is

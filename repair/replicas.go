@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -9,16 +10,45 @@ import (
 	"chronik.dev/chronik/raftdump"
 )
 
-// sayReplicas warns where the plan gives up records that other nodes may have.
+// membership says whether the directory belongs to a cluster, as the plan has left it so far. The node's
+// properties files are read past the overlay, so that they do not become inputs of the plan.
+func (d *Draft) membership() *raftdump.Membership {
+	dir := &raftdump.Dir{FS: d.FS, Path: d.Path(datadir.RaftDir), Root: d.Dir, SettingsFS: d.base}
+	return dir.Membership()
+}
+
+// refuseRaftChange refuses to rewrite the Raft state of a cluster member. The node would either vote twice in one
+// term or, with rebuilt metadata, start a second cluster under the same cluster ID.
+func (d *Draft) refuseRaftChange(m *raftdump.Membership) error {
+	if !m.Member || d.Standalone {
+		return nil
+	}
+	return fmt.Errorf("%w: this directory belongs to a cluster (%s), and changing its Raft state could split that "+
+		"cluster; a node whose raft/ is lost or damaged rejoins as a learner when it starts: %s; "+
+		"if a majority of the nodes is lost, see chronik recover --help; "+
+		"only if no other node is left: chronik repair plan --standalone",
+		ErrRefused, m.Evidence, m.ServeCommand())
+}
+
+// sayReplicas explains that records which the plan removes from a replicated partition are removed on this node only.
 func (d *Draft) sayReplicas() {
-	replicated := (&raftdump.Dir{FS: d.FS, Path: d.Path(datadir.RaftDir), Root: d.Dir}).Replicated()
+	if d.clusterWide || len(d.plan.Loss) == 0 {
+		return
+	}
+	m := d.membership()
 	var names []string
 	for _, l := range d.plan.Loss {
-		if name := partition.DirName(l.Topic, l.Partition); l.What == "records" && replicated(l.Topic, l.Partition) && !slices.Contains(names, name) {
+		name := partition.DirName(l.Topic, l.Partition)
+		if l.What == "records" && m.Replicated(l.Topic, l.Partition) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
-	if len(names) > 0 {
-		d.Say("other nodes have replicas of %s: while one of them is whole, a start of this node mends damage from it, and no record has to be given up", strings.Join(names, ", "))
+	if len(names) == 0 {
+		return
 	}
+	d.Say("other nodes have replicas of %s: this plan changes only the copy on this node, and whether the other "+
+		"copies are intact is unknown here", strings.Join(names, ", "))
+	d.Say("to repair damage, no plan is needed while another replica is intact: %s", m.ServeCommand())
+	d.Say("replication undoes a truncation on one node: the node copies the records back from any replica that has " +
+		"them; to remove records from the cluster, stop all nodes and truncate every replica at the same offset")
 }

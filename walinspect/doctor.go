@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/finding"
 	"chronik.dev/chronik/broker/segment"
+	"chronik.dev/chronik/broker/vfs"
 )
 
 // Diagnosis is the triage of a directory: what is wrong in one sentence, why, and the one command to run now.
@@ -21,6 +22,9 @@ type Diagnosis struct {
 	Next      string          `json:"next"`      // likewise
 	Problems  []Problem       `json:"problems"`  // the one to deal with first comes first
 	Findings  int             `json:"findings"`
+	// Membership is "member" if the directory belongs to a cluster of several nodes, "single" if it does not, and
+	// "unknown" if the directory does not tell. It is empty for what is not a chronik data directory.
+	Membership string `json:"membership,omitempty"`
 }
 
 // Problem is one cause, with everything that was found of it.
@@ -35,7 +39,8 @@ type Problem struct {
 
 	first finding.Finding
 	lost  map[string]bool
-	alone bool // no other replica mends one of its findings
+	part  dirPart // that the other nodes of a cluster repair
+	alone bool    // the other nodes do not repair one of its findings
 }
 
 // Bounds of what is kept of one problem.
@@ -49,7 +54,7 @@ type cause struct {
 	code string
 	is   func(f *finding.Finding) bool
 	say  string // one sentence; %s is the file or partition of the first finding
-	next string // {DIR}, {PATH}, {PARTITION}, {OFFSET} are filled in; empty: that of the first finding
+	next string // {DIR}, {PATH}, {PARTITION}, {OFFSET}, {SERVE} are filled in; empty: that of the first finding
 }
 
 func inDir(f *finding.Finding, dir string) bool {
@@ -79,10 +84,10 @@ var causes = []cause{
 		"%s is a link that leads nowhere: mount the volume that it is on; nothing is judged or planned without it.", ""},
 	{"read-only", has(finding.ReadOnlyDisk),
 		"The file system is mounted read-only, as Linux does after an error of the disk: no node starts until it takes writes; look at the kernel's log (dmesg) first.",
-		"chronik serve --data-dir {DIR}"},
+		"{SERVE}"},
 	{"other-owner", has(finding.OtherOwner),
 		"The user who owns the directory may not write %s, so that no node of this user starts: give this user everything here (chown -R, chmod -R u+w).",
-		"chronik serve --data-dir {DIR}"},
+		"{SERVE}"},
 	{"denied", func(f *finding.Finding) bool {
 		return f.Code == finding.Denied || f.Verdict == finding.NoAccess && f.Code != finding.NotWritable
 	},
@@ -103,8 +108,8 @@ var causes = []cause{
 	{"checkpoint-lost", corruptWith(finding.CheckpointLost, finding.CheckpointOld),
 		"No copy of the checkpoint can be used, and a founded node never starts without: it can be rebuilt from partition logs and journal.", repairPlan},
 	{"journal-older", has(finding.TailCut),
-		"wal/ is older than the partition logs (%s), and a start cuts their newer records: restore the newest wal/ if you have it; else move wal/ out of the " +
-			"directory, and a plan goes on with the partition logs.", ""},
+		"wal/ is older than the partition logs (%s): restore the newest wal/ if you have it; otherwise a plan " +
+			"replaces it and keeps the records of the partition logs.", repairPlan},
 	{"journal-unusable", corruptWith(finding.JournalUnusable),
 		"Journal and checkpoint cannot be judged together.", "chronik wal verify {DIR}/wal"},
 	{"manifest-lost", func(f *finding.Finding) bool { return corrupt(f) && within(datadir.WalDir, finding.ManifestLost)(f) },
@@ -126,7 +131,7 @@ var causes = []cause{
 	{"partition-stopped", corruptWith(finding.PartitionStopped),
 		"A partition (%s) lost acknowledged records and waits for a decision; the node serves the others.", repairPlan},
 	{"journal-mended", func(f *finding.Finding) bool { return mended(f) && inDir(f, datadir.WalDir) },
-		"The journal is damaged (%s), and the partition logs hold everything that was there: the next start goes on without loss.", "chronik serve --data-dir {DIR}"},
+		"The journal is damaged (%s), and the partition logs hold everything that was there: the next start goes on without loss.", "{SERVE}"},
 	{"journal-damaged", func(f *finding.Finding) bool { return corrupt(f) && inDir(f, datadir.WalDir) },
 		"The journal is damaged below what was promised durable (%s).", repairPlan},
 	{"no-index", func(f *finding.Finding) bool {
@@ -144,38 +149,37 @@ var causes = []cause{
 		"A partition log ends in what is no batch (%s), and no checkpoint says whether records were there: a plan judges it by the journal.", repairPlan},
 	{"undecided", func(f *finding.Finding) bool { return f.Verdict == finding.Undecided },
 		"The end of the journal is damaged (%s): an interrupted write, or rot in what may have been acknowledged; the node keeps what is intact, saves the bytes and serves on.",
-		"chronik serve --data-dir {DIR}"},
+		"{SERVE}"},
 	{"derived-damaged", func(f *finding.Finding) bool {
 		return corrupt(f) && (inDir(f, datadir.TopicsDir) || kafkaDerived(f.File))
 	},
 		"Files that are derived from the batches are damaged (%s); no record is lost, they can be rebuilt.", "chronik log reindex --dir {DIR}"},
 	{"damaged", corrupt, "%s is damaged.", ""},
 	{"disk-full", has(finding.DiskFull),
-		"The disk of %s is full, and a start needs room there: make room outside of the directory, or make the disk larger, then start the node.", "chronik serve --data-dir {DIR}"},
+		"The disk of %s is full, and a start needs room there: make room outside of the directory, or make the disk larger, then start the node.", "{SERVE}"},
 	{"disk-low", has(finding.DiskLow),
 		"The disk is nearly full: a node starts, and takes no records, or soon none, until topics or records are deleted, or the disk is larger.",
 		"chronik wal stats --live {DIR}"},
 	{"torn-tail", func(f *finding.Finding) bool { return f.Verdict == finding.Torn },
-		"A write was interrupted (%s); it was never acknowledged, and the next start cuts it.", "chronik serve --data-dir {DIR}"},
+		"A write was interrupted (%s); it was never acknowledged, and the next start cuts it.", "{SERVE}"},
 	{"founding", has(finding.Founding),
-		"The first start of the node was interrupted; nothing was ever acknowledged, and the next start begins again.", "chronik serve --data-dir {DIR}"},
+		"The first start of the node was interrupted; nothing was ever acknowledged, and the next start begins again.", "{SERVE}"},
 	{"sums", func(f *finding.Finding) bool {
 		return inDir(f, datadir.TopicsDir) && f.Remedy == finding.Rebuild
 	}, "Files that guard or help a partition log are missing or damaged (%s); no record depends on them.", "chronik log reindex --dir {DIR}"},
 	{"copy", has(finding.CopyMissing, finding.CopyDamaged, finding.CopyOlder, finding.ManifestCopy, finding.Foreign, finding.FormatVersion),
 		"One of two copies of small state (%s) cannot be used or is older; the other holds everything, and the next start writes it again.",
-		"chronik serve --data-dir {DIR}"},
+		"{SERVE}"},
 	{"unknown-file", has(finding.UnknownFile),
-		"There is a file that is none of chronik's (%s); nothing depends on it.", "chronik serve --data-dir {DIR}"},
+		"There is a file that is none of chronik's (%s); nothing depends on it.", "{SERVE}"},
 	{"notice", func(*finding.Finding) bool { return true },
-		"Something was found that needs no decision (%s).", "chronik serve --data-dir {DIR}"},
+		"Something was found that needs no decision (%s).", "{SERVE}"},
 }
 
 // Diagnose verifies the target at a level and says what is wrong and what to do first. Errors are those of Verify.
 func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	d := &Diagnosis{Target: t.Path, Kind: t.Kind, Live: t.live, Verdict: finding.Notice}
 	groups := make([]*Problem, len(causes))
-	replicasMend := t.replicasMend()
 	take := func(f *finding.Finding) error {
 		d.Findings++
 		d.Verdict = d.Verdict.Graver(f.Verdict)
@@ -185,7 +189,8 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 					groups[i] = &Problem{Code: causes[i].code, Verdict: f.Verdict, first: *f, lost: map[string]bool{}}
 				}
 				groups[i].add(f)
-				groups[i].alone = groups[i].alone || !replicasMend(&causes[i], f)
+				in := t.repairedByPeers(&causes[i], f)
+				groups[i].part, groups[i].alone = max(groups[i].part, in), groups[i].alone || in == noPart
 				break
 			}
 		}
@@ -195,13 +200,12 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	for _, f := range t.circumstances() {
 		_ = take(&f) // has no error of its own
 	}
-	d.Verdict = d.Verdict.Overall()
+	d.Verdict, d.Membership = d.Verdict.Overall(), t.membershipName()
 	for i, p := range groups {
 		if p != nil {
 			t.explain(p, &causes[i])
-			if !p.alone {
-				t.leaveToReplicas(p)
-			}
+			t.adviseForCluster(p)
+			t.adviseForRunningNode(p)
 			d.Problems = append(d.Problems, *p)
 		}
 	}
@@ -215,6 +219,21 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	}
 	d.Diagnosis, d.Next = d.Problems[0].Diagnosis, d.Problems[0].Next
 	return d, err
+}
+
+// adviseForRunningNode corrects advice that assumes a stopped node.
+func (t *Target) adviseForRunningNode(p *Problem) {
+	if !t.live || t.Root == "" || t.Kafka {
+		return
+	}
+	switch running, _ := datadir.Running(t.fs, t.Root); {
+	case !running:
+	case p.Code == "journal-mended":
+		p.Diagnosis += " The running node does not need the damaged segment, and a checkpoint removes it."
+		p.Next = "chronik cluster status"
+	case strings.Contains(p.Next, " --dir ") || p.Next == t.serve():
+		p.Diagnosis += " Stop the node first."
+	}
 }
 
 // add counts a finding as part of the problem.
@@ -257,6 +276,10 @@ func (t *Target) explain(p *Problem, c *cause) {
 	if p.Next = f.Next; c.next == "" || t.Root == "" || t.Kafka {
 		return
 	}
+	if c.next == "{SERVE}" {
+		p.Next = t.serve()
+		return
+	}
 	offset, part := int64(0), ""
 	if f.FirstOffset != nil {
 		offset = *f.FirstOffset
@@ -287,7 +310,7 @@ func (t *Target) circumstances() (out []finding.Finding) {
 // NextCommands lists every form of command that findings and diagnoses end with, with "DIR", "orders-0" and 7 in the places, so that a test
 // can hold them against the commands that exist.
 func NextCommands() []string {
-	t := &Target{Kind: DataDir, Path: "DIR", Root: "DIR"}
+	t := &Target{Kind: DataDir, Path: "DIR", Root: "DIR", disk: vfs.NewMem(1)}
 	var out []string
 	number, offset := int32(0), int64(7)
 	for i := range causes {

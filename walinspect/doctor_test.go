@@ -41,7 +41,8 @@ var log0 = segment.Log.Name(0)
 // TestCausesAreComplete gives doctor every code with every verdict where it can be: what is graver than a notice has a cause of its own, every cause
 // has a sentence and a command, and docs/recovery/doctor.md explains it.
 func TestCausesAreComplete(t *testing.T) {
-	target := &Target{fs: newReadOnly(vfs.NewMem(1), nil), Kind: DataDir, Path: "DIR", Root: "DIR"}
+	disk := vfs.NewMem(1)
+	target := &Target{fs: newReadOnly(disk, nil), disk: disk, Kind: DataDir, Path: "DIR", Root: "DIR"}
 	seen := map[string]bool{}
 	try := func(f finding.Finding) string {
 		f.Topic, f.Partition, f.FirstOffset = "orders", new(int32(0)), new(int64(7))

@@ -4,28 +4,141 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/finding"
+	"chronik.dev/chronik/broker/statefile"
 	"chronik.dev/chronik/raftdump"
 )
 
-// replicaCauses are the problems that a node mends by itself where the partition has other replicas.
-var replicaCauses = []string{"log-short", "partition-stopped", "log-damaged"}
+// dirPart is the part of a member's data directory that a problem is in, if the other nodes can repair that part.
+type dirPart int
 
-// replicasMend returns a test of whether a finding is of such a problem, and of such a partition.
-func (t *Target) replicasMend() func(c *cause, f *finding.Finding) bool {
-	replicated := (&raftdump.Dir{FS: t.fs, Path: filepath.Join(t.Root, datadir.RaftDir), Root: t.Root, Live: t.live}).Replicated()
-	return func(c *cause, f *finding.Finding) bool {
-		return t.Root != "" && !t.Kafka && slices.Contains(replicaCauses, c.code) && f.Partition != nil && replicated(f.Topic, *f.Partition)
+const (
+	noPart        dirPart = iota // the other nodes cannot repair it
+	partitionPart                // the files of a replicated partition
+	walPart                      // wal/ and the checkpoint
+	raftPart                     // raft/
+)
+
+// parts maps the codes of problems to the part that they are in.
+var parts = map[string]dirPart{
+	"log-short": partitionPart, "partition-stopped": partitionPart, "log-damaged": partitionPart,
+	"log-end-unknown": walPart, "journal-gone": walPart, "checkpoint-lost": walPart, "journal-older": walPart,
+	"journal-unusable": walPart, "manifest-lost": walPart, "segment-lost": walPart, "journal-damaged": walPart,
+	"raft-gone": raftPart, "raft-damaged": raftPart,
+}
+
+// membership says whether the target's data directory belongs to a cluster. It is read on first use.
+func (t *Target) membership() *raftdump.Membership {
+	t.memberOnce.Do(func() {
+		dir := &raftdump.Dir{FS: t.disk, Live: t.live, Settings: t.settings}
+		if !t.Kafka {
+			dir.Root, dir.Path = t.Root, filepath.Join(t.Root, datadir.RaftDir)
+		}
+		t.member = dir.Membership()
+	})
+	return t.member
+}
+
+// membershipName is the value of Diagnosis.Membership.
+func (t *Target) membershipName() string {
+	switch m := t.membership(); {
+	case t.Root == "" || t.Kafka:
+		return ""
+	case m.Member:
+		return "member"
+	case m.Known:
+		return "single"
+	}
+	return "unknown"
+}
+
+// repairedByPeers returns the part that a finding is in if starting the node makes the other nodes repair it.
+func (t *Target) repairedByPeers(c *cause, f *finding.Finding) dirPart {
+	in := parts[c.code]
+	if c.code == "other-directory" {
+		in = t.foreignPart(f)
+	}
+	if in == noPart || !t.membership().Member {
+		return noPart
+	}
+	// Without usable metadata the replica sets are unknown. The node gets them by rejoining, and a second run of
+	// doctor can then tell what the other nodes could not repair.
+	switch m := t.membership(); {
+	case !m.RaftUsable || in == raftPart:
+		return in
+	case in == partitionPart && f.Partition != nil && m.Replicated(f.Topic, *f.Partition):
+		return in
+	case in == walPart && len(m.Unreplicated()) == 0:
+		return in
+	}
+	return noPart
+}
+
+// foreignPart returns the part that holds a file of another data directory. If neither wal/ nor raft/ matches the
+// identity, it is the identity that is foreign, which only a repair plan rebuilds.
+func (t *Target) foreignPart(f *finding.Finding) dirPart {
+	foreign := func(dir string) bool {
+		owner, named := statefile.Owner(t.fs, filepath.Join(t.Root, dir, datadir.ManifestBase))
+		return named && owner != t.dirID
+	}
+	switch {
+	case foreign(datadir.WalDir) && foreign(datadir.RaftDir):
+		return noPart
+	case inDir(f, datadir.RaftDir):
+		return raftPart
+	case inDir(f, datadir.WalDir):
+		return walPart
+	}
+	return noPart
+}
+
+// adviseForCluster rewrites an explained problem according to what is known about the directory's cluster.
+func (t *Target) adviseForCluster(p *Problem) {
+	if t.Root == "" || t.Kafka || p.part == noPart && parts[p.Code] == noPart {
+		return
+	}
+	m := t.membership()
+	switch {
+	case p.part != noPart && !p.alone:
+		t.leaveToPeers(p)
+	case m.Member && parts[p.Code] == walPart:
+		p.Diagnosis += " The other nodes of the cluster cannot repair this, because they have no replica of " +
+			firstNames(m.Unreplicated()) + "."
+	case !m.Known && parts[p.Code] == raftPart:
+		p.Diagnosis += " It is unknown whether this node was a member of a cluster. If it was, apply no plan: " +
+			"start it with its usual settings, and it rejoins."
 	}
 }
 
-// leaveToReplicas says of an explained problem that nothing has to be given up.
-func (t *Target) leaveToReplicas(p *Problem) {
-	p.Diagnosis = fmt.Sprintf("This node's replica of a partition is damaged (%s), and the cluster has others: run with its usual settings, the node mends it from them "+
-		"when a start or a read meets the damage. Only if none of them is left: %s", p.first.File, p.Next)
+// leaveToPeers advises starting the node, which then gets what it lacks from the other nodes.
+func (t *Target) leaveToPeers(p *Problem) {
+	switch p.part {
+	case partitionPart:
+		p.Diagnosis = fmt.Sprintf("This node's replica of a partition is damaged (%s), and the cluster has others: "+
+			"the node repairs it from them when startup or a read finds the damage. Only if none of them is left: %s",
+			p.first.File, p.Next)
+	case walPart:
+		p.Diagnosis = fmt.Sprintf("The WAL or its checkpoint cannot be used (%s), and this node is a member of a "+
+			"cluster (%s): start it, and it copies what it lacks from the other replicas. "+
+			"Only if none of them is left: %s", p.first.File, t.membership().Evidence, p.Next)
+	case raftPart:
+		p.Diagnosis = fmt.Sprintf("The Raft state is lost or damaged (%s), and this node is a member of a cluster "+
+			"(%s): start it while the other nodes run, and it rejoins and gets the metadata from them. "+
+			"Only if a majority of the nodes is lost: chronik recover --help", p.first.File, t.membership().Evidence)
+	}
 	if p.Next = t.serve(); t.live {
 		p.Next = "chronik cluster status"
 	}
+}
+
+// firstNames lists up to three names and counts the rest.
+func firstNames(names []string) string {
+	const most = 3
+	if len(names) > most {
+		names = append(slices.Clone(names[:most]), fmt.Sprintf("and %d more", len(names)-most))
+	}
+	return strings.Join(names, ", ")
 }

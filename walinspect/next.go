@@ -56,7 +56,7 @@ func (t *Target) next(f *finding.Finding) (command string, remedy finding.Remedy
 }
 
 // serve is the command that starts a node on the target's data directory.
-func (t *Target) serve() string { return "chronik serve --data-dir " + quote(t.Root) }
+func (t *Target) serve() string { return t.membership().ServeCommand() }
 
 // abs is the path of a file that a finding names: the inverse of rel.
 func (t *Target) abs(file string) string {

@@ -138,7 +138,7 @@ func lostCode(err error, lost finding.Code) finding.Code {
 
 // raft verifies the metadata group's log, both HardState copies and the snapshots, and each against the others.
 func (v *verifier) raft(dir string) error {
-	d := &raftdump.Dir{FS: v.t.fs, Path: dir, Root: v.t.Root, Live: v.t.live}
+	d := &raftdump.Dir{FS: v.t.fs, Path: dir, Root: v.t.Root, Live: v.t.live, Settings: v.t.settings}
 	sum, found, err := d.Verify(v.level == Deep)
 	if errors.Is(err, raftdump.ErrStarted) {
 		v.started = true
@@ -200,7 +200,9 @@ func (v *verifier) check(deep bool) (*recovery.Report, error) {
 		before := t.checkpointed()
 		var err error
 		report, err = recovery.Check(recovery.CheckOptions{
-			FS: t.fs, Dir: t.Root, DirID: t.dirID, Deep: deep, Durable: t.live, Partition: func(o recovery.Outcome) {
+			FS: t.fs, Dir: t.Root, DirID: t.dirID, Deep: deep, Durable: t.live,
+			Existing: func(id [16]byte) (string, bool) { return t.membership().TopicName(id) },
+			Partition: func(o recovery.Outcome) {
 				files[o.Files.Dir], cleaned[o.Files.Dir] = &o.Files, o.Replaced
 			},
 		})
@@ -259,6 +261,8 @@ func (t *Target) refused(err error) finding.Finding {
 		f.Code, f.Verdict, f.Reason = finding.FormatVersion, finding.UnknownVersion, ""
 	case errors.Is(err, recovery.ErrUnreadable), errors.Is(err, fs.ErrPermission):
 		f.Code, f.Verdict, f.Reason = finding.Unread(err), finding.IOError, ""
+	case errors.Is(err, recovery.ErrOlderJournal):
+		f.Code, f.Verdict, f.Next = finding.TailCut, finding.Undecided, "chronik repair plan --dir "+quote(t.Root)
 	case errors.Is(err, recovery.ErrNoJournal):
 		f.Code, f.Reason = finding.JournalGone, ""
 	case errors.Is(err, recovery.ErrNoCheckpoint):

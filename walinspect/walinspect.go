@@ -18,12 +18,14 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/statefile"
 	"chronik.dev/chronik/broker/vfs"
+	"chronik.dev/chronik/raftdump"
 )
 
 // Kind is what a path holds.
@@ -68,6 +70,7 @@ type Options struct {
 	Only     string                  // Verify reports only files at or below this path; empty = all
 	Progress func(done, total int64) // bytes read and to read; called often; may be nil
 	Config   *config.Config          // the node's settings; nil if nobody knows them, and the defaults count
+	Settings *config.NodeFiles       // the node's properties files, which override Config; nil: they are looked for
 }
 
 // Target is a path that was recognised.
@@ -91,12 +94,20 @@ type Target struct {
 
 	frames map[frameOf]struct{} // partitions that the journal, as far as it was dumped, has frames of
 
+	disk       vfs.FS            // read-only like fs, but reads from it do not count as progress
+	settings   *config.NodeFiles // nil: not given
+	member     *raftdump.Membership
+	memberOnce sync.Once
+
 	promises *promises // see promised; nil until it is asked
 }
 
 // Open recognises a path. Errors: vfs.ErrLocked if a node runs on the directory and Live is not set, ErrUnknown, and those of the disk.
 func Open(o Options) (*Target, error) {
 	t := &Target{Path: o.Path, fs: newReadOnly(o.FS, o.Progress), live: o.Live, config: o.Config, host: o.FS == vfs.OS, names: map[[16]byte]string{}, frames: map[frameOf]struct{}{}}
+	if t.disk, t.settings = vfs.ReadOnly(o.FS, nil), o.Settings; o.Settings != nil {
+		t.config = o.Settings.Config
+	}
 	info, err := o.FS.Stat(o.Path)
 	if err != nil {
 		return nil, err

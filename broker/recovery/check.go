@@ -17,6 +17,9 @@ type CheckOptions struct {
 	Topic  func(id [16]byte) (name string, known bool)
 	Config func(topic string) partition.Config
 	Deep   bool // reads spares and the reserve too
+	// Existing names the topics that exist according to the metadata. With it, Check fails as Boot does if wal/ is
+	// older than one of their partitions. May be nil.
+	Existing func(id [16]byte) (name string, known bool)
 	// Durable ends at the floor, for a node that is running: what it may still be writing after it is not taken.
 	Durable bool
 	// Progress is told how far it is, often. May be nil.
@@ -63,6 +66,11 @@ func Check(o CheckOptions) (*Report, error) {
 }
 
 func (r *run) check() error {
+	if !r.watch.Durable {
+		if err := r.unheard(r.watch.Existing); err != nil {
+			return err
+		}
+	}
 	if err := r.begin(); err != nil {
 		return err
 	}

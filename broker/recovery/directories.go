@@ -66,8 +66,8 @@ func (r *run) assign() error {
 
 // unheard refuses a journal and a checkpoint that were put back from before a partition was created: neither knows it, but the metadata have its topic, and
 // its directory has records, which come there only after they were in the journal. Where the journal is damaged, that explains it.
-func (r *run) unheard() error {
-	if r.o.Policy == GiveUp || r.o.Topic == nil || len(r.Journal.Findings) > 0 {
+func (r *run) unheard(topicName func(id [16]byte) (string, bool)) error {
+	if r.o.Policy == GiveUp || topicName == nil || len(r.Journal.Findings) > 0 {
 		return nil
 	}
 	for _, d := range r.Directories {
@@ -75,7 +75,7 @@ func (r *run) unheard() error {
 		if !ok || !d.Known || r.byKey[Key{d.ID, number}] != nil {
 			continue
 		}
-		if name, known := r.o.Topic(d.ID); !known || name != topic {
+		if name, known := topicName(d.ID); !known || name != topic {
 			continue
 		}
 		infos, err := r.fs.ReadDir(filepath.Join(r.topicsDir(), d.Name))
@@ -85,7 +85,8 @@ func (r *run) unheard() error {
 		for _, info := range infos {
 			if kind, _, ok := segment.ParseName(info.Name()); ok && kind == segment.Log && info.Size() > 0 {
 				return fmt.Errorf("recover %s: %w: neither it nor the journal knows %s, which has records and is in the metadata: %s was put back from before; "+
-					"restore the newest, or move it away and run chronik repair plan --dir %s", r.dir, ErrOldCheckpoint, d.Name, r.walDir(), r.dir)
+					"restore the newest, or run chronik repair plan --dir %s",
+					r.dir, ErrOlderJournal, d.Name, r.walDir(), r.dir)
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 )
 
 // TestOlderJournal: records behind the journal's end are torn, unless chronik.sums shows that a checkpoint had counted them.
+// Then the only copy is never truncated: the node does not start. A replica is truncated and marked as in doubt.
 func TestOlderJournal(t *testing.T) {
 	const log = "00000000000000000000.log"
 	for class, newer := range map[datadir.Class][]string{datadir.Torn: {log}, datadir.Undecided: {log, "chronik.sums"}} {
@@ -35,6 +36,14 @@ func TestOlderJournal(t *testing.T) {
 			}
 		}
 		n.fs = old
+		if class == datadir.Undecided {
+			for range 2 { // the first refusal leaves the proof in place
+				if err := n.boot(false); !errors.Is(err, ErrOlderJournal) {
+					t.Fatalf("the only replica: got %v, want ErrOlderJournal", err)
+				}
+			}
+			n.config.Replicated = true
+		}
 		if err := n.boot(false); err != nil {
 			t.Fatal(err)
 		}

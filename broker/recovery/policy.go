@@ -136,12 +136,12 @@ func (p *part) giveUpRest(why string) {
 
 // judgeOutrun tells records behind the end of an older journal from those of an interrupted write, where the files prove it. Both are saved and cut.
 func (r *run) judgeOutrun(p *part) {
-	if r.o.Policy != Stop || r.watch.Durable || p.MayLack || len(p.Truncated)+len(p.Replaced) > 0 || !p.replay.Outrun(r.Checkpoint.Placing) {
+	if r.o.Policy != Stop || r.watch.Durable || !r.filesAreNewer(p) {
 		return
 	}
 	p.outrun = true
 	p.uncertain = fmt.Sprintf("its files have records from offset %d on that chronik.sums confirms and the journal does not know: no interrupted write, "+
-		"wal/ is older than they are; a start cuts them off and keeps them in evidence/", p.replay.End())
+		"wal/ is older than they are", p.replay.End())
 }
 
 // nameless judges lost frames of a partition that nothing names: it was created just before the end of the journal.

@@ -46,7 +46,7 @@ func (r *run) begin() error {
 	if file := r.Journal.EndMissing(); file != "" && r.o.Policy != GiveUp {
 		return fmt.Errorf("recover %s: %w: %s, the newest segment, is not there; restore it, or run chronik repair plan --dir %s", r.dir, ErrNoJournal, file, r.dir)
 	}
-	if err := r.unheard(); err != nil {
+	if err := r.unheard(r.o.Topic); err != nil {
 		return err
 	}
 	// The first change to a file follows: what it follows from must not be lost after it.
@@ -70,6 +70,9 @@ func (r *run) rebuild() error {
 		}
 	}
 	if err := r.readAgain(r.apply); err != nil {
+		return err
+	}
+	if err := r.refuseOlderJournal(); err != nil {
 		return err
 	}
 	for _, p := range r.parts {

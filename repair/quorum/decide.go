@@ -34,6 +34,11 @@ type Recovery struct {
 	Metadata  []byte    `json:"metadata"` // a snapshot
 	Lacks     []string  `json:"lacks"`    // what cannot be known, for people
 	Fates     []Fate    `json:"partitions"`
+
+	// MayBeStale says that the members whose Raft state is gone are a majority. They may have removed the survivors
+	// from every ISR and acknowledged more records, and nothing on a survivor's disk would show it.
+	MayBeStale bool   `json:"may_be_stale,omitempty"`
+	LastKnown  uint64 `json:"last_known_index,omitempty"` // of the best survivor's Raft log
 }
 
 // Unknown stands for a number of records that no survivor tells, perhaps none.
@@ -46,9 +51,12 @@ type Fate struct {
 	Partition int32  `json:"partition"`
 	Leader    int32  `json:"leader"`            // -1: no survivor has a replica
 	Unclean   bool   `json:"unclean,omitempty"` // its leader was not in sync
-	End       int64  `json:"end"`               // of what it goes on with
-	Lost      int64  `json:"lost"`              // records, from End on; Unknown
-	Note      string `json:"note,omitempty"`
+	// MayBeStale says that Lost is Unknown only because the dead may have continued without the survivors: as far as
+	// the survivors know, its leader was in sync.
+	MayBeStale bool   `json:"may_be_stale,omitempty"`
+	End        int64  `json:"end"`  // of what it goes on with
+	Lost       int64  `json:"lost"` // records, from End on; Unknown
+	Note       string `json:"note,omitempty"`
 }
 
 // decision is a recovery in the making.
@@ -157,6 +165,12 @@ func (d *decision) members(all []*Survivor) error {
 	if majority(g.Voters, voting) && (len(g.Outgoing) == 0 || majority(g.Outgoing, voting)) {
 		return fmt.Errorf("%w: the survivors are a majority of the %d voters: start them, and they go on by themselves", ErrRefused, len(g.Voters))
 	}
+	gone := map[ID]bool{}
+	for _, m := range known {
+		gone[m] = !voting[m]
+	}
+	// A learner of the survivors' configuration may have been promoted since, but only by a majority of its voters.
+	d.MayBeStale, d.LastKnown = majority(g.Voters, gone) || majority(g.Outgoing, gone), g.Last
 	for _, m := range known {
 		if !alive[m] && !slices.ContainsFunc(d.Dead, func(o Member) bool { return o.Member == m }) {
 			d.Dead = append(d.Dead, member(image, m))

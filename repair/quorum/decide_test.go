@@ -100,7 +100,7 @@ func TestFates(t *testing.T) {
 		unclean bool
 		end     int64
 		lost    int64
-	}{{"gone", -1, false, 0, Unknown}, {"lags", 3, true, 7, Unknown}, {"whole", 3, false, 10, 0}} {
+	}{{"gone", -1, false, 0, Unknown}, {"lags", 3, true, 7, Unknown}, {"whole", 3, false, 10, Unknown}} {
 		f := r.Fates[0]
 		r.Fates = r.Fates[1:]
 		if f.Topic != want.topic || f.Leader != want.leader || f.Unclean != want.unclean || f.End != want.end || f.Lost != want.lost {
@@ -194,5 +194,18 @@ func TestFiles(t *testing.T) {
 	}
 	if _, err := LoadRecovery(vfs.OS, filepath.Join(dir, "edited.json")); !errors.Is(err, ErrFile) || !strings.Contains(err.Error(), "edited") {
 		t.Fatalf("an edited plan: %v", err)
+	}
+}
+
+// TestLossIsKnownOnlyWithoutARivalMajority: lost nodes that are no majority cannot have shrunk an ISR on their own.
+func TestLossIsKnownOnlyWithoutARivalMajority(t *testing.T) {
+	s := five(t)
+	a, b := survivor(t, s, 3, 2, 90), survivor(t, s, 4, 2, 90)
+	if r := decided(t, a, b); !r.MayBeStale || !r.Fates[2].MayBeStale || r.Fates[2].Lost != Unknown {
+		t.Errorf("three of five voters are lost: %+v", r.Fates[2])
+	}
+	a.Group.Voters, b.Group.Voters = a.Group.Voters[:4], b.Group.Voters[:4]
+	if r := decided(t, a, b); r.MayBeStale || r.Fates[2].Lost != 0 {
+		t.Errorf("two of four voters are lost: %+v", r.Fates[2])
 	}
 }

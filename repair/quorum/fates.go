@@ -10,6 +10,9 @@ import (
 	"chronik.dev/chronik/broker/metapb"
 )
 
+// staleNote is the note of a Fate that MayBeStale.
+const staleNote = "its replica was in sync when the survivors last heard from the lost nodes"
+
 // partitions decides who leads each partition, and says what that may lose. before are the metadata with the dead.
 func (d *decision) partitions(before *metadata.Image) {
 	copies := map[key]map[int32]*Copy{}
@@ -30,11 +33,19 @@ func (d *decision) partitions(before *metadata.Image) {
 			f := Fate{Topic: name, TopicID: hexID(t.ID), Partition: int32(number), Leader: -1}
 			held := copies[key{f.TopicID, f.Partition}]
 			d.decide(&f, &t.Partitions[number], held)
-			if f.Lost == 0 {
+			switch {
+			case f.Lost == 0 && d.MayBeStale:
+				f.Lost, f.MayBeStale, f.Note = Unknown, true, staleNote
+			case f.Lost == 0:
 				inSync++
 			}
 			d.Fates = append(d.Fates, f)
 		}
+	}
+	if d.MayBeStale {
+		d.Lacks = append(d.Lacks, "the lost nodes were a majority and may have continued without the survivors: "+
+			"records and topics that they acknowledged after the survivors stopped or lost contact are lost, "+
+			"also with acks=all, and their number is unknown")
 	}
 	if inSync > 0 {
 		d.Lacks = append(d.Lacks, fmt.Sprintf("%d partitions have a replica that was in sync: it has every record that was acknowledged with acks=all. What a dead leader acknowledged with acks=1 and "+
@@ -67,7 +78,8 @@ func (d *decision) decide(f *Fate, p *metadata.Partition, held map[int32]*Copy) 
 	if f.Unclean = leader < 0; f.Unclean {
 		if leader, c = candidates(p.Replicas); leader < 0 {
 			f.Unclean, f.Lost = false, Unknown
-			f.Note = fmt.Sprintf("only the dead had it (%v): it stays without a leader; delete the topic and make it again, or reassign the partition, which begins empty", p.Replicas)
+			f.Note = fmt.Sprintf("only the lost nodes %v had it: it has no leader until they are replaced and it is "+
+				"restarted empty with chronik partition elect %s-%d --unclean", p.Replicas, f.Topic, f.Partition)
 			return
 		}
 		f.Lost = Unknown

@@ -151,7 +151,9 @@ func (s *session) noAnswer(parent context.Context, err error) error {
 		return output.Errorf(output.ExitUnreachable, "no broker at %s: %w; %s", s.address, dial.Err, next)
 	case errors.Is(err, context.DeadlineExceeded):
 		return output.Errorf(output.ExitTimeout,
-			"no answer from %s in time: something accepts connections there but does not answer; look at its log, or wait longer with --timeout", s.address)
+			"no answer from %s in time: something accepts connections there but does not answer; look at its log, "+
+				"or wait longer with --timeout; a node that restarts answers only once a majority of its "+
+				"cluster runs: start the others or, if their disks are lost, see chronik recover --help", s.address)
 	}
 	if why := s.dialer.Explain(s.first(), err); why != nil {
 		return why

@@ -46,6 +46,16 @@ func repairVerb(a *output.App, cmd *cobra.Command, plan func(*repair.Draft) erro
 	return usage.Marked(cmd, usage.PlansDir)
 }
 
+// raftRepairVerb is repairVerb for a verb that may rewrite Raft state, which is refused on a member of a cluster.
+func raftRepairVerb(a *output.App, cmd *cobra.Command, plan func(*repair.Draft) error) *cobra.Command {
+	standalone := cmd.Flags().Bool("standalone", false,
+		"no other node of this directory's cluster is left: repair its Raft state as that of a single node")
+	return repairVerb(a, cmd, func(d *repair.Draft) error {
+		d.Standalone = *standalone
+		return plan(d)
+	})
+}
+
 func (c *changing) dirFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.dir, "dir", "", "`DIR`, the data directory; no node may be running on it")
 	_ = cmd.MarkFlagRequired("dir") // fails only for a flag that does not exist
@@ -220,8 +230,17 @@ func (p *planOutline) text(w io.Writer) error {
 	} else {
 		fmt.Fprintf(w, "Loss: %d in all\n", p.LossTotal)
 	}
+	alike := map[string]int{} // losses of unknown size, by note
 	for i := range p.Loss {
 		l := &p.Loss[i]
+		if l.Count == repair.LossUnknown && l.Note != "" {
+			if alike[l.Note]++; alike[l.Note] == mostSteps+1 {
+				fmt.Fprintln(w, "  and more partitions like these, which -o json lists")
+			}
+			if alike[l.Note] > mostSteps {
+				continue
+			}
+		}
 		if l.Count == repair.LossUnknown {
 			fmt.Fprintf(w, "  %s: %s from %d on, if there were any; how many cannot be said, acknowledged: %s", l.Name(), l.What, l.First, l.Acknowledged)
 		} else {

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/raftdump"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -25,7 +28,8 @@ func newDoctor(a *output.App) *cobra.Command {
 		Use:   "doctor PATH",
 		Short: "Say in one sentence what is wrong with a directory, and what to run now",
 		Long: `Triage: verify PATH, name the problems, the gravest first, with evidence and what is lost, and give the one command that comes next.
-Run it again after each step, until nothing is wrong.
+Run it again after each step, until nothing is wrong. A member of a cluster is usually just started: the other nodes
+repair it.
 
 Exit codes: 0 a node starts and nothing is lost, 3 corrupt, 4 torn tail only, 5 the node is running, 6 I/O error, 10 undecided,
 13 denied, 15 unknown version.`,
@@ -35,12 +39,17 @@ Exit codes: 0 a node starts and nothing is lost, 3 corrupt, 4 torn tail only, 5 
 		GroupID: usage.GroupRecover,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
+			if o.config != "" {
+				// A file that cannot be read is reported after the diagnosis, with the certificates.
+				o.settings, _ = config.ReadNodeFiles(vfs.OS, o.config)
+			}
 			return o.read(a, args[0], func(target *walinspect.Target, bar *output.Progress) error { return o.run(a, target, bar) })
 		},
 	}
 	o.flags(cmd)
 	cmd.Flags().BoolVar(&o.deep, "deep", false, "decode everything, compare everything, as wal verify --deep")
-	cmd.Flags().StringVar(&o.config, "config", "", "look at the certificates, too, that this `FILE` of settings names")
+	cmd.Flags().StringVar(&o.config, "config", "",
+		"the node's properties `FILE`: the next command uses it, and its certificates are checked")
 	usage.FormatFlag(a, cmd)
 	return usage.Marked(cmd, usage.ReadOnly)
 }
@@ -86,6 +95,10 @@ func diagnosisText(d walinspect.Diagnosis, w io.Writer) error {
 	}
 	if len(d.Problems) > 0 {
 		fmt.Fprintln(w)
+	}
+	if strings.Contains(d.Next, "--config "+raftdump.SettingsPlaceholder+" ") {
+		fmt.Fprintf(w, "This node is a member of a cluster and needs its usual settings: %s is its properties file.\n",
+			raftdump.SettingsPlaceholder)
 	}
 	_, err := fmt.Fprintf(w, "next: %s\n", d.Next)
 	return err

@@ -47,14 +47,15 @@ If only HardState is bad, nothing else is changed and nothing is lost. If the lo
 they still give takes their place. Entries that are lost are named; that needs --accept-loss N. Topics that the journal knows are kept, without
 their configuration.
 
-In a group of several this is refused: a member that forgot its vote could elect a second leader. It rejoins as a learner instead.
+On a member of a cluster this is refused: a member that forgot its vote could elect a second leader. Start the node
+instead, and it rejoins as a learner.
 
 Exit codes: 0 planned, done, or nothing to do; 5 the node is running; 7 refused; 8 stale; 9 no space.`,
 		Example: `  chronik raft hardstate repair --dir ./chronik-data
   chronik raft hardstate repair --dir ./chronik-data --apply`,
 		Args: cobra.NoArgs,
 	}
-	return repairVerb(a, cmd, repair.HardState)
+	return raftRepairVerb(a, cmd, repair.HardState)
 }
 
 func (o *raftHardStateOptions) run(a *output.App, path string) error {

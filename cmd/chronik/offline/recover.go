@@ -135,8 +135,9 @@ func newRecoverPlan(a *output.App) *cobra.Command {
 		Long: `SURVIVORS are files of chronik recover collect. Of the survivors' logs of the metadata the best one counts: highest last term, then highest index. Everybody who is not
 among the survivors is given up.
 
-A partition goes on with a replica that was in sync, which lost nothing that was acknowledged by all. Where no survivor was in sync, the one that reaches farthest leads by an
-unclean election; where none has a replica, the partition is lost. Each is listed.
+A partition continues with a replica that was in sync as far as the survivors know. If the lost nodes were a majority,
+they may have acknowledged more records after the survivors stopped, so the loss is unknown. Where no survivor was in
+sync, the longest replica leads by an unclean election; where none has a replica, the partition is lost.
 
 Exit codes: 0 planned, 7 refused: the survivors are a majority, or not of one group.`,
 		Example: `  chronik recover plan --out plan.json survivors.json`,
@@ -187,19 +188,27 @@ func (r recoveryText) text(w io.Writer) error {
 		fmt.Fprintf(w, "  given up: %s, directory %s\n", m, m.Directory)
 	}
 	fmt.Fprintln(w, "If the disk of one of them can still be read, stop here: collect from it too.")
-	whole := 0
+	whole, stale := 0, 0
 	for i := range r.Fates {
 		f := &r.Fates[i]
 		switch {
 		case f.Lost == 0:
 			whole++
+		case f.MayBeStale:
+			stale++
 		case f.Lost == quorum.Unknown:
 			fmt.Fprintf(w, "  %s-%d: may lose records from offset %d on; how many cannot be said: %s\n", f.Topic, f.Partition, f.End, f.Note)
 		default:
 			fmt.Fprintf(w, "  %s-%d: loses %d records from offset %d on: %s\n", f.Topic, f.Partition, f.Lost, f.End, f.Note)
 		}
 	}
-	fmt.Fprintf(w, "%d of %d partitions keep every record that was acknowledged by all their replicas in sync.\n", whole, len(r.Fates))
+	if r.MayBeStale {
+		fmt.Fprintf(w, "The loss is unknown. %d of %d partitions keep every record that was acknowledged "+
+			"with acks=all while a survivor was still in contact with the lost nodes.\n", stale, len(r.Fates))
+	} else {
+		fmt.Fprintf(w, "%d of %d partitions keep every record that was acknowledged with acks=all.\n",
+			whole, len(r.Fates))
+	}
 	for _, line := range r.Lacks {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
@@ -229,7 +238,7 @@ The repair can be taken back with chronik repair undo as long as the node has no
 
 Exit codes: 0 planned or done, or done before, 5 the node is running, 7 refused without --accept-loss, or DIR is no survivor's, 8 DIR changed since it was read, 9 no space.`,
 		Example: `  chronik recover apply --dir /var/lib/chronik plan.json
-  chronik recover apply --dir /var/lib/chronik --apply --accept-loss 0 plan.json`,
+  chronik recover apply --dir /var/lib/chronik --apply --accept-loss unknown plan.json`,
 		Args: cobra.ExactArgs(1),
 	}
 	cmd = repairVerb(a, cmd, func(d *repair.Draft) error { return repair.Regroup(d, r) })

@@ -34,12 +34,15 @@ same command; until then no node starts on the directory.`,
 }
 
 func newRepairPlan(a *output.App) *cobra.Command {
-	return repairVerb(a, &cobra.Command{
+	return raftRepairVerb(a, &cobra.Command{
 		Use:   "plan --dir DIR",
 		Short: "Propose what makes a damaged directory clean and its partitions serve again",
 		Long: `Look at the directory and plan what this machine alone can mend: a manifest of which no copy can be read is rebuilt, a torn or
 undecided end is cut, partitions that lost acknowledged records go on without them, and frames that were held for them are read
 back. What that gives up is said, in records per partition; such a plan needs --accept-loss.
+
+A member of a cluster rarely needs a plan: start it, and the other nodes repair it. A plan that would rebuild its Raft
+state is refused.
 
 Exit codes: 0 planned or done, or nothing to do, 5 the node is running, 7 refused without --accept-loss, 8 stale, 9 no space.`,
 		Example: `  chronik repair plan --dir ./chronik-data --plan-out plan.json

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/finding"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/broker/words"
@@ -32,6 +33,8 @@ partition segment (.log), or an Apache Kafka log directory (found out by its fil
 type walOptions struct {
 	format string
 	live   bool
+
+	settings *config.NodeFiles // of the node, if the command was given them
 }
 
 func (o *walOptions) flags(cmd *cobra.Command) {
@@ -90,7 +93,10 @@ func (o *walOptions) open(path string, progress func(done, total int64)) (*walin
 	if err := usage.OneOf("--format", o.format, "auto", "chronik", "kafka"); err != nil {
 		return nil, err
 	}
-	t, err := walinspect.Open(walinspect.Options{FS: vfs.OS, Path: filepath.Clean(path), Format: formats[o.format], Live: o.live, Progress: progress})
+	t, err := walinspect.Open(walinspect.Options{
+		FS: vfs.OS, Path: filepath.Clean(path), Format: formats[o.format], Live: o.live, Progress: progress,
+		Settings: o.settings,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("cannot open %s: %w", path, err)
 	}

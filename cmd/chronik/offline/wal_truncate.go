@@ -33,8 +33,11 @@ held nowhere else on this node is lost.
 producer snapshots are cut, the journal says so, and no other partition is touched. For __consumer_offsets the plan lists the
 committed offsets that are lost.
 
---raft-index N ends the log of the metadata group before that entry. Below Raft's commit this is for a group of one only, and
-not if partitions on the disk depend on what goes.
+--raft-index N ends the log of the metadata group before that entry. It is refused on a member of a cluster, and
+if partitions on the disk depend on the entries.
+
+On a member of a cluster only this node's copy is truncated, and replication restores it from the other replicas. To
+remove records from the cluster, stop all nodes and truncate every replica at the same offset.
 
 Nothing is ever appended behind a cut: it is recorded as a range, and the journal
 goes on above every LSN that was seen. A cut below what was promised to be durable needs --accept-loss N, N being the number of records that the plan says.

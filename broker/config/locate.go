@@ -1,0 +1,87 @@
+package config
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"chronik.dev/chronik/broker/vfs"
+	"chronik.dev/chronik/broker/words"
+)
+
+// maxSettingsFile limits a properties file, in bytes.
+const maxSettingsFile = 1 << 20
+
+// packagedFiles are the properties files that the packaged systemd service reads, in that order.
+var packagedFiles = []string{"/usr/lib/chronik/service.properties", "/etc/chronik/server.properties"}
+
+// NodeFiles is the configuration of a node as its properties files give it, for tools that work on the node's data
+// directory.
+type NodeFiles struct {
+	*Config
+	Files []string
+}
+
+// ReadNodeFiles reads properties files; a later file takes precedence.
+func ReadNodeFiles(fsys vfs.FS, files ...string) (*NodeFiles, error) {
+	n := &NodeFiles{Config: New(), Files: files}
+	for _, file := range files {
+		text, err := vfs.ReadFile(fsys, file, maxSettingsFile)
+		if err != nil {
+			return nil, err
+		}
+		if err := n.LoadProperties(file, text); err != nil {
+			return nil, err
+		}
+	}
+	return n, nil
+}
+
+// LocateNodeFiles finds the properties files whose log.dirs is dataDir: those of the packaged service, or a single
+// file in the parent directory of dataDir. It returns nil if there is none, or if several files there name dataDir.
+func LocateNodeFiles(fsys vfs.FS, dataDir string) *NodeFiles {
+	if n, err := ReadNodeFiles(fsys, packagedFiles...); err == nil && n.names(dataDir) {
+		return n
+	}
+	parent := filepath.Join(dataDir, "..")
+	entries, err := fsys.ReadDir(parent)
+	if err != nil {
+		return nil
+	}
+	var found *NodeFiles
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), ".properties") || !e.Mode().IsRegular() {
+			continue
+		}
+		if n, err := ReadNodeFiles(fsys, filepath.Join(parent, e.Name())); err == nil && n.names(dataDir) {
+			if found != nil {
+				return nil
+			}
+			found = n
+		}
+	}
+	return found
+}
+
+// names reports whether the files set log.dirs to dataDir.
+func (n *NodeFiles) names(dataDir string) bool {
+	_, set := n.static["log.dirs"]
+	configured, err1 := filepath.Abs(n.DataDir())
+	given, err2 := filepath.Abs(dataDir)
+	return set && err1 == nil && err2 == nil && configured == given
+}
+
+// ServeCommand returns the command that starts a node with these files on dataDir.
+func (n *NodeFiles) ServeCommand(dataDir string) string {
+	if slices.Equal(n.Files, packagedFiles) && n.names(dataDir) {
+		return "systemctl start chronik"
+	}
+	command := "chronik serve"
+	for _, file := range n.Files {
+		command += " --config " + words.Quote(file)
+	}
+	if !n.names(dataDir) {
+		command += " --data-dir " + words.Quote(dataDir)
+	}
+	return command
+}

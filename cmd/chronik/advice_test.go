@@ -1,0 +1,234 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/testscript"
+)
+
+// adviceCase is one fault and the diagnosis that it must lead to. Before the fault, orders-0 has 20 acknowledged
+// records and a replica on every node.
+type adviceCase struct {
+	// doctor is the code that `doctor` must name first for node 1. If it is empty, status is text that `cluster status`
+	// must print.
+	doctor, status string
+	name           string // tells apart cases with the same diagnosis
+	nodes          []int  // the cluster sizes to run with; nil means a single node and a cluster of three
+	// fault is a testscript. $DIR and $CONFIG are node 1's, $LOG is its segment of orders-0, $N2 and $N3 are the
+	// directories that hold the settings and data of nodes 2 and 3. Commands are separated by "; ".
+	fault string
+	lossy bool // a cluster of three may lose records too; without it, it must neither announce nor suffer a loss
+}
+
+var (
+	singleOnly = []int{1}
+	memberOnly = []int{3}
+)
+
+// Steps that several faults share.
+const (
+	stopNode     = "stop-member $CONFIG; "
+	killNode     = "kill-member $CONFIG; "
+	restartNode  = "member $CONFIG; until healthy: cluster status; "
+	killNode2    = "kill-member $N2/chronik.properties; "
+	killNode3    = "kill-member $N3/chronik.properties; "
+	makeStranger = "start other --set chronik.journal.segment.bytes=1048576; shutdown; "
+	saveWAL      = stopNode + "exec cp -R $DIR/wal saved; " + restartNode
+	restoreWAL   = stopNode + "rm $DIR/wal; mv saved $DIR/wal"
+)
+
+// placeOrders moves the replicas of orders-0 to the given nodes.
+func placeOrders(nodes string) string {
+	return `exec sh -c 'echo ''{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[` + nodes +
+		`]}]}'' >place.json'; exits 0 partition reassign apply place.json; ` +
+		"until '0 partitions on the move' partition reassign status; "
+}
+
+var adviceCases = []adviceCase{
+	{doctor: "half-repair", fault: stopNode + "rm $DIR/topics/orders-0/chronik.sums; " +
+		"exits 0 log reindex --dir $DIR --apply --plan-out plan.json; plan plan.json; half $DIR $ID"},
+	{doctor: "other-directory", name: "wal", fault: stopNode + makeStranger + "rm $DIR/wal; mv other/wal $DIR/wal"},
+	{doctor: "other-directory", name: "raft", fault: stopNode + makeStranger + "rm $DIR/raft; mv other/raft $DIR/raft"},
+	{doctor: "other-directory", name: "identity", fault: stopNode + makeStranger +
+		"cp other/identity.0 other/identity.1 $DIR"},
+	{doctor: "identity-lost", fault: stopNode + "rm $DIR/identity.0 $DIR/identity.1"},
+	{doctor: "journal-gone", fault: killNode + "rm $DIR/wal"},
+	{doctor: "journal-gone", name: "unreplicated", nodes: memberOnly, lossy: true,
+		fault: placeOrders("1") + stopNode + "rm $DIR/wal"},
+	{doctor: "journal-gone", name: "and-raft", fault: stopNode + "rm $DIR/wal $DIR/raft"},
+	{doctor: "checkpoint-lost", fault: killNode + "flip $DIR/wal/checkpoint.0 60; flip $DIR/wal/checkpoint.1 60"},
+	{doctor: "journal-older", fault: saveWAL + "send 5; " + restoreWAL},
+	{doctor: "journal-older", name: "than-a-topic", fault: saveWAL + "exits 0 produce later --create x; " + restoreWAL},
+	{doctor: "manifest-lost", fault: killNode + "flip $DIR/wal/manifest.0 60; flip $DIR/wal/manifest.1 60"},
+	{doctor: "raft-gone", fault: killNode + "rm $DIR/raft"},
+	{doctor: "raft-damaged", fault: killNode + "flip $DIR/raft/hardstate.0 60; flip $DIR/raft/hardstate.1 60"},
+	{doctor: "renamed", fault: stopNode + "mv $DIR/topics/orders-0 $DIR/topics/orders-0.old"},
+	{doctor: "segment-lost", fault: killNode + "newest $DIR; rm $SEGMENT"},
+	{doctor: "log-short", fault: stopNode + "resize $LOG -100"},
+	{doctor: "partition-stopped", fault: killNode + "newest $DIR; flip $SEGMENT @value-7; resize $LOG 0"},
+	{doctor: "journal-mended", fault: stopNode + "newest $DIR; flip $SEGMENT 4200"},
+	{doctor: "journal-damaged", fault: killNode + makeStranger +
+		"cp other/wal/00000000000000000001.wal $DIR/wal/00000000000000000001.wal"},
+	{doctor: "log-damaged", fault: stopNode + "flip $LOG @value-7"},
+	{doctor: "undecided", nodes: singleOnly, fault: killNode + "rot $DIR"},
+	{doctor: "derived-damaged", fault: stopNode + "flip $DIR/topics/orders-0/00000000000000000000.timeindex 3"},
+	{doctor: "torn-tail", fault: "exits 0 produce torn --create x; " + killNode + "tear $DIR"},
+	{doctor: "sums", fault: stopNode + "rm $DIR/topics/orders-0/chronik.sums"},
+	{doctor: "copy", fault: killNode + "flip $DIR/identity.0 60"},
+	{doctor: "unknown-file", fault: killNode + "cp $CONFIG $DIR/topics/stranger"},
+
+	{status: "start node 1 again", name: "node-down", nodes: memberOnly, fault: killNode + "send 5"},
+	{status: "start nodes until more than half", name: "majority-down", nodes: memberOnly,
+		fault: killNode2 + killNode3},
+	{status: "orders-0 waits for node 1", name: "leader-down", nodes: memberOnly, fault: placeOrders("1") + killNode},
+	{status: "if node 3 is gone for good", name: "node-lost", nodes: memberOnly,
+		fault: placeOrders("3,2") + killNode3 + "rm $N3"},
+	{status: "chronik recover --help", name: "majority-lost", nodes: memberOnly, lossy: true,
+		fault: killNode + "send 5; " + killNode2 + killNode3 + "rm $N2/data $N3/data; member $CONFIG"},
+	{status: "chronik recover --help", name: "majority-and-only-replica-lost", nodes: memberOnly, lossy: true,
+		fault: placeOrders("2") + killNode2 + killNode3 + "rm $N2/data $N3/data"},
+	{status: "partition elect orders-0 --unclean", name: "only-replica-lost", nodes: memberOnly, lossy: true,
+		fault: placeOrders("1") + killNode + "rm $DIR; member $CONFIG"},
+	{status: "orders-0 is stopped on node 1", name: "partition-stopped", lossy: true,
+		fault: placeOrders("1") + stopNode + "resize $LOG -100; member $CONFIG"},
+	{status: "compare advertised.listeners", name: "advertised", nodes: singleOnly, fault: stopNode +
+		`exec sh -c 'echo advertised.listeners=PLAINTEXT://127.0.0.1:$UNUSED_PORT >>$CONFIG'; member $CONFIG`},
+}
+
+// adviceNotObeyed are the diagnoses of doctor that have no case, with the reason.
+var adviceNotObeyed = map[string]string{
+	"not-mounted":      "the advice is to mount a volume; links.txt checks the diagnosis",
+	"denied":           "needs a second user; permissions.txt checks the diagnosis",
+	"not-writable":     "needs a second user; permissions.txt checks the diagnosis",
+	"other-owner":      "needs a second user; permissions.txt checks the diagnosis",
+	"read-only":        "needs a file system that is mounted read-only",
+	"newer-version":    "the advice is to run another release",
+	"io-error":         "needs a failing device",
+	"disk-full":        "the advice is to free disk space; full.txt checks the diagnosis",
+	"disk-low":         "the advice is to free disk space; TestDoctorLowDisk checks the diagnosis",
+	"journal-unusable": "stands for causes that have no diagnosis of their own",
+	"damaged":          "stands for causes that have no diagnosis of their own",
+	"log-end-unknown":  "occurs only together with checkpoint-lost, whose advice comes first",
+	"founding":         "occurs only before a node has acknowledged anything",
+	"no-index":         "concerns Apache Kafka's directories",
+	"notice":           "needs no action; doctor.txt starts a node on such directories",
+}
+
+// TestAdvice injects each fault of adviceCases and then does only what `doctor` and `cluster status` print. In the end
+// the cluster is healthy, doctor finds nothing, and every missing record was announced as lost.
+func TestAdvice(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts hundreds of commands, which the race detector makes ten times slower")
+	}
+	dir, base := t.TempDir(), 22000+rand.IntN(8000)
+	for _, c := range adviceCases {
+		sizes := c.nodes
+		if sizes == nil {
+			sizes = []int{1, 3}
+		}
+		for _, nodes := range sizes {
+			base = freeBase(t, base+docPorts)
+			name := strings.Trim(cmp.Or(c.doctor, "status")+"-"+c.name, "-")
+			name += map[int]string{1: "-single", 3: "-member"}[nodes]
+			if err := os.WriteFile(filepath.Join(dir, name+".txt"), []byte(c.script(nodes, base)), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	p := scriptParams(dir)
+	maps.Copy(p.Cmds, obeyCmds())
+	runner := &concurrentT{T: t, slots: make(chan struct{}, 6), running: &sync.WaitGroup{}}
+	testscript.RunT(runner, p)
+	runner.running.Wait()
+}
+
+// script returns the testscript of a case for a cluster whose ports begin at base.
+func (c *adviceCase) script(nodes, base int) string {
+	var lines, brokers []string
+	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	add("exits 0 cluster init-config --dir c --nodes %d --base-port %d", nodes, base)
+	for n := 1; n <= nodes; n++ {
+		add("exec sh -c 'echo chronik.journal.segment.bytes=1048576 >>c/node%d/chronik.properties'", n)
+		add("member c/node%d/chronik.properties", n)
+		brokers = append(brokers, fmt.Sprintf("127.0.0.1:%d", base+n-1))
+	}
+	add("env CHRONIKD_BOOTSTRAP=%s UNUSED_PORT=%d", strings.Join(brokers, ","), base+docPorts-1)
+	add("env NODES=%d DIR=c/node1/data CONFIG=c/node1/chronik.properties N2=c/node2 N3=c/node3", nodes)
+	add("env LOG=$DIR/topics/orders-0/00000000000000000000.log")
+	add("until 'healthy: %d broker' cluster status", nodes)
+	add("send 20")
+	add("until healthy: cluster status")
+	lines = append(lines, strings.Split(c.fault, "; ")...)
+	if c.doctor != "" {
+		add("obey-doctor %s", c.doctor)
+	} else {
+		add("obey-status '%s'", c.status)
+	}
+	add("account %t", nodes == 1 || c.lossy)
+	return strings.Join(lines, "\n") + "\n"
+}
+
+// TestAdviceCoversDiagnoses fails when doctor gets a diagnosis whose advice no case obeys.
+func TestAdviceCoversDiagnoses(t *testing.T) {
+	page, err := os.ReadFile("../../docs/recovery/doctor.md") // a test of walinspect keeps it complete
+	if err != nil {
+		t.Fatal(err)
+	}
+	obeyed := map[string]bool{}
+	for _, c := range adviceCases {
+		obeyed[c.doctor] = true
+	}
+	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
+		if code := m[1]; obeyed[code] == (adviceNotObeyed[code] != "") {
+			t.Errorf("%s must be either in adviceCases or in adviceNotObeyed", code)
+		}
+	}
+}
+
+// concurrentT runs more scripts at once than t.Parallel would on a small machine: they mostly wait for timers.
+type concurrentT struct {
+	*testing.T
+	slots   chan struct{}
+	running *sync.WaitGroup
+}
+
+func (c *concurrentT) Parallel()     {}
+func (c *concurrentT) Verbose() bool { return false }
+
+func (c *concurrentT) Run(name string, script func(testscript.T)) {
+	c.running.Go(func() {
+		c.slots <- struct{}{}
+		defer func() { <-c.slots }()
+		c.T.Run(name, func(t *testing.T) { script(&concurrentT{T: t}) })
+	})
+}
+
+// TestToolsOnMembers runs the scripts of testdata/member, each with free ports for a cluster from $BASE on.
+func TestToolsOnMembers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts dozens of commands, which the race detector makes ten times slower")
+	}
+	var ports sync.Mutex
+	base := 22000 + rand.IntN(8000)
+	p := scriptParams("testdata/member")
+	maps.Copy(p.Cmds, obeyCmds())
+	setup := p.Setup
+	p.Setup = func(env *testscript.Env) error {
+		ports.Lock()
+		defer ports.Unlock()
+		base = freeBase(t, base+docPorts)
+		env.Setenv("BASE", fmt.Sprint(base))
+		env.Setenv("CHRONIKD_BOOTSTRAP", fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", base, base+1, base+2))
+		return setup(env)
+	}
+	testscript.Run(t, p)
+}

@@ -1,0 +1,308 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rogpeppe/go-internal/testscript"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// obeyCmds are the commands of the scripts of TestAdvice:
+//
+//	send N               N more acknowledged records to orders-0, one batch each; the value is "value-" and offset + 1
+//	obey-doctor CODE     doctor names CODE for $DIR; its advice is followed, and then that of cluster status
+//	obey-status TEXT     cluster status prints TEXT sooner or later; its advice is followed
+//	account LOSSY        every record that is missing was announced as lost; if LOSSY is false, none was
+func obeyCmds() map[string]func(*testscript.TestScript, bool, []string) {
+	return map[string]func(*testscript.TestScript, bool, []string){
+		"send":    cmdSend,
+		"account": cmdAccount,
+		"obey-doctor": func(ts *testscript.TestScript, _ bool, args []string) {
+			o := operator{ts}
+			if text := o.run("chronik doctor $DIR"); !strings.Contains(text, "\n1. "+args[0]+" (") {
+				ts.Fatalf("doctor does not name %s first", args[0])
+			}
+			o.obeyDoctor("chronik doctor $DIR")
+			o.obeyStatus()
+		},
+		"obey-status": func(ts *testscript.TestScript, _ bool, args []string) {
+			o := operator{ts}
+			o.poll("cluster status does not say "+args[0], func() bool {
+				return strings.Contains(o.run(statusLine), args[0])
+			})
+			o.obeyStatus()
+		},
+	}
+}
+
+const statusLine = "chronik cluster status --timeout 3s"
+
+// operator follows the advice of the tools literally. Everything that they print about losses is kept in $ANNOUNCED.
+type operator struct{ ts *testscript.TestScript }
+
+// try runs a shell command and returns what it printed.
+func (o operator) try(line string) (string, error) {
+	o.ts.Logf("$ %s", line)
+	err := o.ts.Exec("sh", "-c", line)
+	return o.ts.ReadFile("stdout") + o.ts.ReadFile("stderr"), err
+}
+
+// run runs a command whose exit code is a diagnosis.
+func (o operator) run(line string) string {
+	text, _ := o.try(line)
+	return text
+}
+
+// do runs a command that must succeed, and then the command that it offers to carry out its plan.
+func (o operator) do(line string) string {
+	text, err := o.try(line)
+	if err != nil {
+		o.ts.Fatalf("the advice fails: %s: %v", line, err)
+	}
+	o.note(text)
+	if m := carryOut.FindStringSubmatch(text); m != nil {
+		return o.do(m[1])
+	}
+	return text
+}
+
+var carryOut = regexp.MustCompile(`(?m)(?:To do it|to begin): (chronik .*)$`)
+
+func (o operator) note(text string) { o.ts.Setenv("ANNOUNCED", o.ts.Getenv("ANNOUNCED")+text) }
+
+// poll fails if a node exits by itself, or if done does not become true.
+func (o operator) poll(failure string, done func() bool) {
+	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(100 * time.Millisecond) {
+		for _, m := range membersOf(o.ts) {
+			select {
+			case err := <-m.ready:
+				m.ready = nil
+				o.ts.Check(err)
+			default:
+			}
+		}
+		if time.Now().After(deadline) {
+			o.ts.Fatalf("%s", failure)
+		}
+	}
+}
+
+func configOf(node string) string { return "c/node" + node + "/chronik.properties" }
+
+func (o operator) running(node string) bool { return membersOf(o.ts)[configOf(node)] != nil }
+
+func (o operator) start(node string) {
+	if !o.running(node) {
+		o.ts.Logf("starting node %s", node)
+		cmdMember(o.ts, false, []string{configOf(node)})
+	}
+}
+
+// stop kills a node, which need not have become ready.
+func (o operator) stop(node string) {
+	m := membersOf(o.ts)[configOf(node)]
+	delete(membersOf(o.ts), configOf(node))
+	o.ts.Check(m.cmd.Process.Kill())
+	_ = m.cmd.Wait() // "signal: killed"
+}
+
+// hasDisk reports whether a node's data directory still exists.
+func (o operator) hasDisk(node string) bool {
+	_, err := os.Stat(o.ts.MkAbs("c/node" + node + "/data"))
+	return err == nil
+}
+
+// obeyDoctor runs doctor on node 1, and the next command, until that starts the node or leads to cluster status.
+func (o operator) obeyDoctor(doctor string) {
+	for range 6 {
+		text := o.run(doctor)
+		next := after(text, "\nnext: ")
+		if strings.Contains(text, "Stop the node first") {
+			o.stop("1")
+			doctor = "chronik doctor $DIR"
+		}
+		switch {
+		case next == "chronik cluster status" || next == "chronik top":
+			return
+		case strings.HasPrefix(next, "chronik serve "):
+			if !strings.HasSuffix(next, "/node1/chronik.properties") {
+				o.ts.Fatalf("%q does not start the node with its settings", next)
+			}
+			if !strings.Contains(text, "Only if none of them is left") {
+				o.note(text)
+			}
+			o.start("1")
+			return
+		}
+		o.do(next)
+	}
+	o.ts.Fatalf("the advice of doctor does not end")
+}
+
+// statusAdvice says what an operator does for each kind of `next:` line of cluster status. An action returns false if
+// the advice does not apply, and the next line is then tried.
+var statusAdvice = []struct {
+	pattern string
+	act     func(o operator, match []string) bool
+}{
+	{`^start nodes until more than half|^wait: |waits for node|^add a third node`, func(operator, []string) bool {
+		return false // these explain, or nothing is wrong
+	}},
+	{`^start nodes? ([\d, and]+) again, with the same settings and data`, func(o operator, m []string) bool {
+		nodes := slices.DeleteFunc(nodeIDs(m[1]), func(n string) bool { return !o.hasDisk(n) || o.running(n) })
+		for _, n := range nodes {
+			o.start(n)
+		}
+		return len(nodes) > 0
+	}},
+	{`^start nodes? ([\d, and]+) with the same settings and an empty data`, func(o operator, m []string) bool {
+		for _, n := range nodeIDs(m[1]) {
+			o.start(n)
+		}
+		return true
+	}},
+	{`^or, if the disks of nodes? ([\d, and]+) are lost for good.*chronik recover`, func(o operator, m []string) bool {
+		if slices.ContainsFunc(nodeIDs(m[1]), o.hasDisk) {
+			return false
+		}
+		o.recoverQuorum()
+		return true
+	}},
+	{`^or, if node (\d+) is gone for good.*: (chronik .*)`, func(o operator, m []string) bool {
+		if o.hasDisk(m[1]) || o.running(m[1]) {
+			return false
+		}
+		if strings.Contains(m[2], "remove-node") {
+			m[2] += " --yes"
+		}
+		o.do(m[2])
+		o.poll("the reassignment does not end", func() bool {
+			_, err := o.try("chronik partition reassign status")
+			return err == nil
+		})
+		return true
+	}},
+	{`: (chronik partition elect \S+ --unclean)$`, func(o operator, m []string) bool {
+		text, err := o.try(m[1] + " --yes") // it fails until a replica's node has registered
+		if err == nil {
+			o.note(text)
+		}
+		return err == nil
+	}},
+	{`^on node 1: (chronik doctor .*)`, func(o operator, m []string) bool {
+		o.obeyDoctor(m[1])
+		return true
+	}},
+	{`^compare advertised.listeners`, func(o operator, _ []string) bool {
+		o.stop("1")
+		o.do("grep -v ^advertised.listeners $CONFIG >corrected && mv corrected $CONFIG")
+		o.start("1")
+		return true
+	}},
+}
+
+// recoverQuorum follows `chronik recover --help` with node 1 as the only survivor.
+func (o operator) recoverQuorum() {
+	o.stop("1")
+	text := o.do("chronik recover collect --dir $DIR --out survivors.json")
+	text = o.do("chronik recover plan " + after(text, "chronik recover plan "))
+	o.do("chronik recover apply " + after(text, "chronik recover apply "))
+	o.start("1")
+	cmdAwait(o.ts, false, nil)
+}
+
+func nodeIDs(text string) []string { return regexp.MustCompile(`\d+`).FindAllString(text, -1) }
+
+// obeyStatus follows the first advice of cluster status that applies, again and again, until the cluster is healthy
+// and doctor finds nothing on node 1.
+func (o operator) obeyStatus() {
+	o.poll("the cluster does not become healthy", func() bool {
+		text, err := o.try(statusLine)
+		if err == nil {
+			doctor, err := o.try("chronik doctor --live $DIR")
+			done := err == nil || strings.Contains(doctor, "The running node does not need the damaged segment")
+			return done && strings.Contains(text, fmt.Sprintf("healthy: %d broker", len(membersOf(o.ts))))
+		}
+		if strings.Contains(text, "if their disks are lost") && !o.hasDisk("2") && !o.hasDisk("3") &&
+			o.ts.Getenv("NODES") == "3" && !strings.Contains(o.ts.Getenv("ANNOUNCED"), "recovery epoch") {
+			o.recoverQuorum()
+		}
+		for line := range strings.Lines(text) {
+			if advice, ok := strings.CutPrefix(strings.TrimSpace(line), "next: "); ok && o.follow(advice) {
+				break
+			}
+		}
+		return false
+	})
+}
+
+func (o operator) follow(advice string) bool {
+	for _, a := range statusAdvice {
+		if m := regexp.MustCompile(a.pattern).FindStringSubmatch(advice); m != nil {
+			return a.act(o, m)
+		}
+	}
+	o.ts.Fatalf("statusAdvice does not know how to follow %q", advice)
+	return false
+}
+
+func cmdSend(ts *testscript.TestScript, _ bool, args []string) {
+	count, err := strconv.Atoi(args[0])
+	ts.Check(err)
+	sent, _ := strconv.Atoi(ts.Getenv("SENT")) // not set: none yet
+	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(ts.Getenv("CHRONIKD_BOOTSTRAP"), ",")...),
+		kgo.DefaultProduceTopic("orders"), kgo.AllowAutoTopicCreation(), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond))
+	ts.Check(err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
+	defer cancel()
+	for i := sent + 1; i <= sent+count; i++ {
+		ts.Check(client.ProduceSync(ctx, kgo.StringRecord(fmt.Sprintf("value-%d", i))).FirstErr())
+	}
+	ts.Setenv("SENT", strconv.Itoa(sent+count))
+}
+
+// lossStatements match how the tools announce a loss in orders-0: the first offset and, if it is known, the last.
+var lossStatements = []*regexp.Regexp{
+	regexp.MustCompile(`orders-0: \d+ records?, (\d+) to (\d+)`),
+	regexp.MustCompile(`lost: +orders-0 offsets (\d+)-(\d+)`),
+	regexp.MustCompile(`orders-0: records from (\d+) on()`),
+	regexp.MustCompile(`orders-0 .* from offset (\d+) on() is lost`),
+}
+
+func cmdAccount(ts *testscript.TestScript, _ bool, args []string) {
+	o := operator{ts}
+	var announced [][2]int
+	for _, statement := range lossStatements {
+		for _, m := range statement.FindAllStringSubmatch(ts.Getenv("ANNOUNCED"), -1) {
+			first, _ := strconv.Atoi(m[1])
+			last, err := strconv.Atoi(m[2])
+			if err != nil {
+				last = math.MaxInt
+			}
+			announced = append(announced, [2]int{first, last})
+		}
+	}
+	if args[0] == "false" && len(announced) > 0 {
+		ts.Fatalf("the advice gives up offsets %v, which other nodes had", announced)
+	}
+	o.run("chronik cluster transfer-leader 1 orders-0") // reads the repaired replica, if node 1 has one
+	o.do("chronik produce orders last")
+	left := strings.Fields(o.do("chronik consume orders --until-end"))
+	sent, _ := strconv.Atoi(ts.Getenv("SENT"))
+	for offset := range sent {
+		covers := func(r [2]int) bool { return r[0] <= offset && offset <= r[1] }
+		if !slices.Contains(left, fmt.Sprintf("value-%d", offset+1)) && !slices.ContainsFunc(announced, covers) {
+			ts.Fatalf("the record at offset %d is lost, and the announced loss is %v", offset, announced)
+		}
+	}
+}

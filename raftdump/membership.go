@@ -1,0 +1,164 @@
+package raftdump
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/words"
+)
+
+// Membership says whether a data directory belongs to a cluster of several nodes. Every offline tool takes that
+// decision from here: on a member, the other nodes repair what a single node can only discard or rebuild.
+type Membership struct {
+	// Member is true if there is evidence of other nodes.
+	Member bool
+	// Evidence says what shows that, as a clause for messages.
+	Evidence string
+	// Known is false if nothing shows whether there are other nodes: the metadata is lost and there is no evidence.
+	Known bool
+	// RaftUsable is true if a node would start on raft/ as it is.
+	RaftUsable bool
+
+	root     string
+	node     int32
+	image    *metadata.Image // nil if the metadata is lost
+	settings *config.NodeFiles
+}
+
+// Membership reads the metadata in raft/. Where that cannot be trusted, the identity and the checkpoint are evidence
+// too. chronik.peers in the node's settings always is.
+func (d *Dir) Membership() *Membership {
+	m := &Membership{root: d.Root, settings: d.Settings}
+	if d.Root == "" {
+		return m
+	}
+	if m.settings == nil {
+		m.settings = config.LocateNodeFiles(cmp.Or(d.SettingsFS, d.FS), d.Root)
+	}
+	id, identified := d.identity()
+	if identified {
+		m.node = id.NodeID
+		m.readMetadata(d, id.MemberID)
+	}
+	checkpoint, _, err := partition.LoadCheckpoint(d.FS, d.Root, id.DirectoryID)
+	switch {
+	case m.Evidence != "":
+	case m.settings != nil && len(m.settings.Peers()) > 0:
+		m.Evidence = m.settings.Files[len(m.settings.Files)-1] + " sets chronik.peers"
+	case id.Rejoining:
+		m.Evidence = "its identity says that it is rejoining a cluster"
+	case err == nil && len(checkpoint.Others) > 0 && !m.covers(checkpoint):
+		// The checkpoint still lists former peers after a cluster has shrunk to one node, so current metadata wins.
+		m.Evidence = "its checkpoint records the progress of other nodes"
+	}
+	m.Member = m.Evidence != ""
+	m.Known = m.Member || m.image != nil
+	return m
+}
+
+// readMetadata applies what is left of the Raft log and looks for other nodes in the result.
+func (m *Membership) readMetadata(d *Dir, member uint64) {
+	s, err := d.read(false)
+	if err != nil {
+		return
+	}
+	r := &Remains{Member: member}
+	if r.begin(d, s) != nil {
+		return
+	}
+	if report, err := s.Report(); err == nil && report.Damage == nil {
+		m.RaftUsable = true
+	}
+	if !r.Lost {
+		m.image = r.State.Image()
+	}
+	if others := m.otherNodes(); len(others) > 0 {
+		m.Evidence = fmt.Sprintf("its metadata lists the other nodes %v", others)
+	} else if all := s.voted(members(r.Conf)); len(members(r.Conf)) > 1 || r.Lost && len(all) > 1 {
+		m.Evidence = "its Raft state names other members"
+	}
+}
+
+// otherNodes lists the other nodes that are registered or hold replicas.
+func (m *Membership) otherNodes() []int32 {
+	if m.image == nil {
+		return nil
+	}
+	nodes := map[int32]bool{}
+	for id := range m.image.Brokers {
+		nodes[id] = true
+	}
+	for _, t := range m.image.Topics {
+		for i := range t.Partitions {
+			for _, id := range t.Partitions[i].Replicas {
+				nodes[id] = true
+			}
+		}
+	}
+	delete(nodes, m.node)
+	return slices.Sorted(maps.Keys(nodes))
+}
+
+// covers reports whether the metadata is at least as new as every partition in the checkpoint.
+func (m *Membership) covers(c *partition.Checkpoint) bool {
+	if m.image == nil {
+		return false
+	}
+	return !slices.ContainsFunc(c.Partitions, func(p partition.State) bool { return p.RaftIndex > m.image.Index })
+}
+
+// Replicated reports whether the metadata lists a replica of the partition on another node. It is false if the
+// metadata is lost.
+func (m *Membership) Replicated(topic string, number int32) bool {
+	if m.image == nil {
+		return false
+	}
+	t := m.image.Topics[topic]
+	if t == nil || number < 0 || int(number) >= len(t.Partitions) {
+		return false
+	}
+	return slices.ContainsFunc(t.Partitions[number].Replicas, func(id int32) bool { return id != m.node })
+}
+
+// Unreplicated lists the partitions whose only replica is on this node, sorted by name.
+func (m *Membership) Unreplicated() (names []string) {
+	if m.image == nil {
+		return nil
+	}
+	for _, t := range m.image.Topics {
+		for i := range t.Partitions {
+			if slices.Equal(t.Partitions[i].Replicas, []int32{m.node}) {
+				names = append(names, partition.DirName(t.Name, int32(i)))
+			}
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// TopicName returns the name of a topic that exists according to the metadata.
+func (m *Membership) TopicName(id [16]byte) (name string, known bool) {
+	if m.image == nil || m.image.TopicsByID[id] == nil {
+		return "", false
+	}
+	return m.image.TopicsByID[id].Name, true
+}
+
+// SettingsPlaceholder stands for a member's properties file in ServeCommand when that file was not found.
+const SettingsPlaceholder = "FILE"
+
+// ServeCommand returns the command that starts the node. A member is never started without its settings.
+func (m *Membership) ServeCommand() string {
+	switch {
+	case m.settings != nil:
+		return m.settings.ServeCommand(m.root)
+	case m.Member:
+		return "chronik serve --config " + SettingsPlaceholder + " --data-dir " + words.Quote(m.root)
+	}
+	return "chronik serve --data-dir " + words.Quote(m.root)
+}
