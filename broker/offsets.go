@@ -46,7 +46,7 @@ func (s internalStore) Append(number, epoch int32, batch []byte, confirmed int64
 		done(-1, fenced(err))
 		return false
 	}
-	answer := func(a partition.Appended, err error) { done(a.Base, fenced(err)) }
+	answer := func(a partition.Appended, err error) { done(a.Base, fenced(unconfirmed(err))) }
 	if l.Replicated {
 		answer = within(commitTimeout, partition.Appended{}, answer)
 	}
@@ -60,6 +60,17 @@ func (s internalStore) Append(number, epoch int32, batch []byte, confirmed int64
 		answer(a, err)
 	})
 	return !l.Replicated && !refused.Load()
+}
+
+// unconfirmed marks the errors after which a batch stays in the log.
+func unconfirmed(err error) error {
+	if err == nil {
+		return nil
+	}
+	if code := AsError(err).Code; code == kerr.RequestTimedOut.Code || code == kerr.NotEnoughReplicasAfterAppend.Code {
+		return fmt.Errorf("%w: %w", coordinator.ErrUnconfirmed, err)
+	}
+	return err
 }
 
 // fenced maps every way to say that the epoch of a coordinator is over to the one that it knows.

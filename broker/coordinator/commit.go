@@ -190,7 +190,7 @@ func (c *Coordinator) OffsetDelete(req *kmsg.OffsetDeleteRequest, done func(*kms
 				switch {
 				case e.Subscribes(t.Topic):
 					code = group.SubscribedToTopic
-				case committed:
+				case committed || e.unstable[partition] > 0:
 					gone = append(gone, partition)
 				case !known || p.Partition < 0 || p.Partition >= count:
 					code = unknownTopicOrPartition
@@ -235,6 +235,7 @@ func (s *shard) forget(e *entry, gone []group.Partition, done func(group.Code)) 
 		}
 		for _, p := range chunk {
 			e.Forget(p)
+			s.undecided.drop(e, p)
 		}
 		s.settle(e, group.Effects{})
 		s.forget(e, rest, done)

@@ -42,6 +42,9 @@ type Store interface {
 // ErrFenced says that the coordinator no longer leads a partition in the epoch in which it loaded the groups: another may have changed them since.
 var ErrFenced = errors.New("a newer leader epoch has begun")
 
+// ErrUnconfirmed says that a batch is in the log but was not replicated in time. It may still be committed.
+var ErrUnconfirmed = errors.New("the batch is in the log and may still be committed")
+
 // Options are what a coordinator needs. All fields are required except Logger.
 type Options struct {
 	Store  Store

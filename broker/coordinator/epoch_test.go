@@ -46,3 +46,21 @@ func TestNewEpoch(t *testing.T) {
 		n.Close()
 	})
 }
+
+// TestUnconfirmedAppendReloads: after an append that timed out but stays in the log, the coordinator serves what the
+// log says, as its successor would.
+func TestUnconfirmedAppendReloads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(newMemory())
+		defer n.Close()
+		n.load(t)
+		n.store.late = true
+		if code := n.commit("g", "t", 0, 5); code != group.NotAvailable {
+			t.Errorf("a commit that timed out: error code %d", code)
+		}
+		synctest.Wait()
+		if got := n.fetch("g", "t", 0); got != 5 {
+			t.Errorf("the offset is %d, and the log has 5", got)
+		}
+	})
+}

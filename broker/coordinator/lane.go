@@ -22,6 +22,7 @@ type lane struct {
 	epoch     int32 // leader epoch in which the records were loaded
 	config    func() *config.Config
 	logger    *slog.Logger
+	reload    func() // loads the partition again after ErrUnconfirmed; nil if the owner does so after every failure
 
 	mu      sync.Mutex // guards the queue and the state
 	queue   []func()
@@ -244,6 +245,12 @@ func (l *lane) append(now int64, records []record, in inside, done func(int64, g
 			l.logger.Warn("append to an internal topic failed", "topic", l.topic, "partition", l.partition, "error", err)
 			code = group.NotAvailable
 		}
-		l.later(func() { done(base, code) })
+		l.later(func() {
+			done(base, code)
+			if l.reload != nil && errors.Is(err, ErrUnconfirmed) {
+				l.close(group.LoadInProgress)
+				l.reload()
+			}
+		})
 	})
 }

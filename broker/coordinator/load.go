@@ -110,6 +110,7 @@ func (l *loader) applyKey(key group.Key, r batch.Record) error {
 		}
 	case key.Kind == group.OffsetKey && value == nil:
 		e.Forget(key.Partition)
+		l.undecided.drop(e, key.Partition)
 	case key.Kind == group.OffsetKey:
 		o, err := group.ParseOffset(value)
 		if err != nil {

@@ -24,8 +24,10 @@ type shard struct {
 }
 
 func newShard(c *Coordinator, partition, epoch int32) *shard {
-	return &shard{lane: newLane(c.o.Store, "__consumer_offsets", partition, epoch, c.o.Config, c.o.Logger), c: c,
+	s := &shard{lane: newLane(c.o.Store, "__consumer_offsets", partition, epoch, c.o.Config, c.o.Logger), c: c,
 		groups: map[string]*entry{}, undecided: undecided{}, joins: map[group.Token]func(group.JoinResult){}, syncs: map[group.Token]func(group.SyncResult){}}
+	s.reload = func() { c.again(s) } // memory was rolled back, and the log was not
+	return s
 }
 
 // run queues fn, or calls refuse with the reason.

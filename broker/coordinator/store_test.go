@@ -24,6 +24,7 @@ type memory struct {
 	logs    map[int32][][]byte
 	ends    map[int32]int64
 	failing bool
+	late    bool // appends are written and reported as timed out
 	held    bool
 	waiting []func()
 	blocked chan struct{}
@@ -54,6 +55,9 @@ func (m *memory) Append(partition, epoch int32, raw []byte, _ int64, done func(i
 			batch.SetBaseOffset(raw, m.ends[partition])
 			m.logs[partition] = append(m.logs[partition], raw)
 			m.ends[partition] += int64(h.LastOffsetDelta) + 1
+		}
+		if err == nil && m.late {
+			err = ErrUnconfirmed
 		}
 		done(base, err)
 	}

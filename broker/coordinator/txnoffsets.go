@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"slices"
+
 	"chronik.dev/chronik/broker/group"
 	"chronik.dev/chronik/broker/txn"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,6 +49,23 @@ func (u undecided) end(producer, at int64, commit bool, find func(string) *entry
 	return touched
 }
 
+// drop applies the tombstone of an offset: what open transactions wrote before it does not return when they commit.
+func (u undecided) drop(e *entry, p group.Partition) {
+	if e.unstable[p] == 0 {
+		return
+	}
+	delete(e.unstable, p)
+	for producer, offsets := range u {
+		u[producer] = slices.DeleteFunc(offsets, func(o undecidedOffset) bool {
+			deleted := o.group == e.ID() && o.partition == p
+			if deleted {
+				e.EndCommit(p, o.offset, false)
+			}
+			return deleted
+		})
+	}
+}
+
 // TxnOffsetCommit answers TxnOffsetCommit once its records are durable; they count when the transaction's marker does. confirmed is that of Store.
 func (c *Coordinator) TxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, confirmed int64, done func(*kmsg.TxnOffsetCommitResponse)) {
 	plain := &kmsg.OffsetCommitRequest{Version: 9, Group: req.Group, Generation: req.Generation, MemberID: req.MemberID, InstanceID: req.InstanceID}
@@ -88,6 +107,9 @@ func (s *shard) commitInside(req *kmsg.OffsetCommitRequest, offsets []pendingOff
 	e, code := s.getOrCreate(req.Group), group.None
 	if req.Generation >= 0 || req.MemberID != "" || req.InstanceID != nil { // who says nothing of a member consumes without group management, or is an old client
 		e, code = s.groupForCommit(req, offsets)
+	}
+	if code == group.RebalanceInProgress { // the member has the new generation; only plain commits wait for SyncGroup
+		code = group.None
 	}
 	if code == group.StaleMemberEpoch || code == group.GroupIDNotFound { // producers abort after this one, and end after the others
 		code = group.IllegalGeneration

@@ -5,6 +5,9 @@ import (
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/batch"
+	"chronik.dev/chronik/broker/group"
 )
 
 // TestMarkedWhileLoading: a marker that comes behind the end up to which a partition is being loaded decides its offsets all the same.
@@ -35,4 +38,102 @@ func TestMarkedWhileLoading(t *testing.T) {
 			t.Errorf("after the marker: %d", got)
 		}
 	})
+}
+
+// commitInTxn commits offset 42 of partition t-0 for the group "g" in a transaction of producer 7.
+func (n *node) commitInTxn(member string, generation int32) group.Code {
+	req := &kmsg.TxnOffsetCommitRequest{
+		Version: 5, TransactionalID: "x", Group: "g", ProducerID: 7, MemberID: member, Generation: generation,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{
+			{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 42, LeaderEpoch: -1}}},
+		},
+	}
+	done := make(chan *kmsg.TxnOffsetCommitResponse, 1)
+	n.TxnOffsetCommit(req, 0, func(r *kmsg.TxnOffsetCommitResponse) { done <- r })
+	return group.Code((<-done).Topics[0].Partitions[0].ErrorCode)
+}
+
+// endTxn writes the marker of producer 7 to the partition of the group "g".
+func (n *node) endTxn(commit bool) {
+	p := Partition("g", n.store.count)
+	marker := batch.Marker{Commit: commit}.Encode(0, 7, 0)
+	n.store.Append(p, 0, marker, -1, func(at int64, _ error) { n.Marked(p, 7, at, commit) })
+	synctest.Wait()
+}
+
+// TestTxnOffsetCommitBeforeSync: between JoinGroup and SyncGroup, only a plain commit is REBALANCE_IN_PROGRESS.
+func TestTxnOffsetCommitBeforeSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(newMemory())
+		defer n.Close()
+		n.load(t)
+		joined := n.join(3, "g", "", nil)
+		plain := commitRequest("g", "t", 0, 1)
+		plain.MemberID, plain.Generation = joined.MemberID, joined.Generation
+		if code := call(n.OffsetCommit, plain).Topics[0].Partitions[0].ErrorCode; code != int16(group.RebalanceInProgress) {
+			t.Errorf("plain commit: error code %d", code)
+		}
+		if code := n.commitInTxn(joined.MemberID, joined.Generation-1); code != group.IllegalGeneration {
+			t.Errorf("transactional commit of the previous generation: error code %d", code)
+		}
+		if code := n.commitInTxn(joined.MemberID, joined.Generation); code != group.None {
+			t.Errorf("transactional commit: error code %d", code)
+		}
+	})
+}
+
+// TestDeleteOffsetsOfOpenTransaction: deleted offsets do not return when the transaction that wrote them commits.
+func TestDeleteOffsetsOfOpenTransaction(t *testing.T) {
+	for name, remove := range map[string]func(*node) int16{
+		"DeleteGroups": func(n *node) int16 {
+			return call(n.DeleteGroups, &kmsg.DeleteGroupsRequest{Groups: []string{"g"}}).Groups[0].ErrorCode
+		},
+		"OffsetDelete": func(n *node) int16 { return call(n.OffsetDelete, forget("g", "t", 0)).ErrorCode },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(newMemory())
+			defer func() { n.Close() }()
+			n.load(t)
+			if commit, deletion := n.commitInTxn("", -1), remove(n); commit != group.None || deletion != 0 {
+				t.Fatalf("%s: error codes %d and %d", name, commit, deletion)
+			}
+			n.endTxn(true)
+			before := n.fetch("g", "t", 0)
+			n = n.restart(t)
+			if after := n.fetch("g", "t", 0); before != -1 || after != -1 {
+				t.Errorf("%s: the offset is %d, and %d after a restart", name, before, after)
+			}
+		})
+	}
+}
+
+// TestTxnOffsetsFollowTheLog: an offset counts once its transaction commits, unless a later record has replaced it,
+// and a restart reads the same from the log. Until the marker, require_stable gets UNSTABLE_OFFSET_COMMIT.
+func TestTxnOffsetsFollowTheLog(t *testing.T) {
+	for _, c := range []struct {
+		commit, replaced bool
+		want             int64
+	}{{true, false, 42}, {false, false, 1}, {true, true, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(newMemory())
+			defer func() { n.Close() }()
+			n.load(t)
+			n.commit("g", "t", 0, 1)
+			n.commitInTxn("", -1)
+			if c.replaced {
+				n.commit("g", "t", 0, 2)
+			}
+			stable := fetch(7, "g", "t", 0)
+			stable.RequireStable = true
+			if p := call(n.OffsetFetch, stable).Topics[0].Partitions[0]; p.ErrorCode != 88 {
+				t.Errorf("%+v: before the marker: %+v", c, p)
+			}
+			n.endTxn(c.commit)
+			before := n.fetch("g", "t", 0)
+			n = n.restart(t)
+			if after := n.fetch("g", "t", 0); before != c.want || after != c.want {
+				t.Errorf("%+v: the offset is %d, and %d after a restart", c, before, after)
+			}
+		})
+	}
 }

@@ -250,6 +250,7 @@ func (g *Consumer) Settle(now int64, ok bool) {
 func (g *Consumer) Resume(now int64) {
 	for id, m := range g.members {
 		if m.said == nil { // a log whose records contradict each other
+			g.Apply(Key{Kind: ConsumerCurrentKey, Member: id}, nil) // releases its partitions
 			delete(g.members, id)
 			continue
 		}
