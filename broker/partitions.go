@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -64,11 +65,18 @@ func (b *Broker) LogByID(id [16]byte, number int32) (LeaderLog, error) {
 	return b.log(t, number)
 }
 
+// ErrLeaseExpired is the cause when the metadata names this node as a partition's leader, but the node's lease has
+// expired. After a pause of the process or of the controller, the next heartbeat usually renews it.
+var ErrLeaseExpired = errors.New("the lease of this node has expired")
+
 // log is what a request gets: a log that nobody else leads by now.
 func (b *Broker) log(t *metadata.Topic, number int32) (LeaderLog, error) {
 	l, err := b.led(t, number)
 	if err == nil && l.Replicated && !b.serves() {
-		return LeaderLog{}, fail(kerr.NotLeaderForPartition, "%s-%d may have another leader by now: this node has no word from the cluster", t.Name, number)
+		e := fail(kerr.NotLeaderForPartition,
+			"%s-%d may have another leader by now: this node has no word from the cluster", t.Name, number)
+		e.cause = ErrLeaseExpired
+		return LeaderLog{}, e
 	}
 	return l, err
 }
@@ -210,6 +218,8 @@ type Write struct {
 	// InTxn says that the coordinator of the producer's transaction has the partition in it, and Confirmed where the log ended when it was asked.
 	InTxn     bool
 	Confirmed int64
+	// FirstSequence is that of partition.AppendInfo.
+	FirstSequence *int32
 }
 
 // Append writes a produce payload to a log. done is called exactly once, from this goroutine if the payload is refused, else after the
@@ -227,7 +237,11 @@ func (b *Broker) Append(l LeaderLog, records []byte, how Write, done func(partit
 		done(partition.Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: -1}, err)
 		return
 	}
-	l.Append(records, partition.AppendInfo{LeaderEpoch: l.Epoch, Commits: how.Alone, Local: how.Local, InTxn: how.InTxn, TxnAsked: how.Confirmed}, func(a partition.Appended, err error) {
+	info := partition.AppendInfo{
+		LeaderEpoch: l.Epoch, Commits: how.Alone, Local: how.Local,
+		InTxn: how.InTxn, TxnAsked: how.Confirmed, FirstSequence: how.FirstSequence,
+	}
+	l.Append(records, info, func(a partition.Appended, err error) {
 		b.noteRefusal(err)
 		done(a, asError(err))
 	})

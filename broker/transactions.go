@@ -144,6 +144,7 @@ func (b *Broker) markAt(node int32, m coordinator.Marks) []int16 {
 	codes := make([]int16, len(m.Partitions))
 	request := &peerpb.MarkRequest{Marks: []*peerpb.Mark{{
 		ProducerId: m.Producer.ID, ProducerEpoch: int32(m.Epoch), CoordinatorEpoch: m.CoordinatorEpoch, Commit: m.Commit, Partitions: toTopics(m.Partitions),
+		EpochBumped: m.EpochBumped, Attempt: m.Attempt,
 	}}}
 	r, err := b.network.Mark(ctx, node, request)
 	if err != nil || len(r.GetCodes()) != len(codes) {
@@ -166,7 +167,7 @@ func (p peers) Mark(ctx context.Context, _ peer.Node, r *peerpb.MarkRequest) (*p
 		answer := make(chan []int16, 1)
 		p.b.Mark(coordinator.Marks{
 			Producer: txn.Producer{ID: m.GetProducerId(), Epoch: int16(m.GetProducerEpoch())}, CoordinatorEpoch: m.GetCoordinatorEpoch(), Commit: m.GetCommit(),
-			Partitions: fromTopics(m.GetPartitions()),
+			Partitions: fromTopics(m.GetPartitions()), EpochBumped: m.GetEpochBumped(), Attempt: m.GetAttempt(),
 		}, func(codes []int16) { answer <- codes })
 		select {
 		case all := <-answer:
@@ -186,8 +187,9 @@ func (b *Broker) Mark(m coordinator.Marks, done func(codes []int16)) {
 	raw := batch.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}.Encode(time.Now().UnixMilli(), m.Producer.ID, m.Epoch)
 	codes := make([]int16, len(m.Partitions))
 	one := coordinator.Gather(len(codes), func() { done(codes) })
+	origin := partition.MarkerOrigin{EpochBumped: m.EpochBumped, Attempt: m.Attempt}
 	for i, p := range m.Partitions {
-		b.markOne(p, raw, func(a partition.Appended, err error) {
+		b.markOne(p, raw, origin, func(a partition.Appended, err error) {
 			switch {
 			case err != nil:
 				codes[i] = AsError(err).Code
@@ -200,7 +202,9 @@ func (b *Broker) Mark(m coordinator.Marks, done func(codes []int16)) {
 }
 
 // markOne writes a marker into one partition.
-func (b *Broker) markOne(p txn.Partition, marker []byte, done func(partition.Appended, error)) {
+func (b *Broker) markOne(
+	p txn.Partition, marker []byte, origin partition.MarkerOrigin, done func(partition.Appended, error),
+) {
 	l, err := b.Log(p.Topic, p.Index)
 	if err == nil {
 		err = l.Begun()
@@ -218,7 +222,8 @@ func (b *Broker) markOne(p txn.Partition, marker []byte, done func(partition.App
 	if l.Replicated {
 		done = within(commitTimeout, partition.Appended{}, done)
 	}
-	l.Append(marker, partition.AppendInfo{LeaderEpoch: l.Epoch, Internal: true}, func(a partition.Appended, err error) {
+	info := partition.AppendInfo{LeaderEpoch: l.Epoch, Internal: true, Marker: origin}
+	l.Append(marker, info, func(a partition.Appended, err error) {
 		b.noteRefusal(err)
 		done(a, err)
 	})

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"chronik.dev/chronik/broker/config"
@@ -32,6 +33,12 @@ type Marks struct {
 	CoordinatorEpoch int32
 	Commit           bool
 	Partitions       []txn.Partition
+	// EpochBumped says that ending the transaction bumped the producer epoch (KIP-890). An open transaction with the
+	// marker's epoch is then the producer's next one, which the marker must not end (KIP-1228).
+	EpochBumped bool
+	// Attempt increases with every marker request of this coordinator, so that a partition can reject a request that
+	// a later one has overtaken, also where the epoch is not bumped. It is 0 for markers from anywhere else.
+	Attempt int64
 }
 
 // Transactions runs the transactional ids of this node: it keeps them in __transaction_state and answers the transaction APIs. All methods are safe for concurrent use.
@@ -41,6 +48,7 @@ type Marks struct {
 type Transactions struct {
 	o TransactionOptions
 	shards[*txnShard]
+	attempts atomic.Int64 // the last Marks.Attempt
 }
 
 // NewTransactions returns a coordinator that runs no partition yet.

@@ -25,6 +25,9 @@ type marked struct {
 func (m *marked) mark(marks Marks, done func([]txn.Partition, bool)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !marks.EpochBumped || marks.Attempt == 0 {
+		m.t.Errorf("a partition cannot tell whether this marker is late: %+v", marks)
+	}
 	if m.lose != nil && m.lose() {
 		go done(marks.Partitions, false)
 		return

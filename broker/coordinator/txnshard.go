@@ -214,7 +214,10 @@ func (s *txnShard) mark(t *transacting, lack []txn.Partition) {
 	if s.finished || s.failed {
 		return
 	}
-	m := Marks{Producer: t.Producer, CoordinatorEpoch: s.epoch, Commit: t.Commits(), Partitions: lack}
+	m := Marks{
+		Producer: t.Producer, CoordinatorEpoch: s.epoch, Commit: t.Commits(), Partitions: lack,
+		EpochBumped: t.Raises, Attempt: s.c.attempts.Add(1),
+	}
 	s.c.o.Mark(m, func(left []txn.Partition, fenced bool) {
 		s.later(func() {
 			switch {

@@ -49,6 +49,9 @@ type conn struct {
 	stripe   *stripe // counters
 	throttle throttle
 
+	rejected      rejectedBatches // the reader's, see produceorder.go
+	leaseTimedOut time.Time       // when the reader last waited in vain for the node's lease
+
 	written chan struct{} // closed by the writer at its end; nil before the first request
 
 	wake chan struct{} // to the writer, one slot: the head of the queue may be ready, or the end has come
@@ -175,6 +178,9 @@ func (c *conn) read() error {
 		}
 		if !keeps {
 			putFrame(buf)
+		}
+		if len(c.rejected) > 0 {
+			c.expireRejected()
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/txn"
@@ -19,6 +20,7 @@ const (
 	attributesAt    = 21
 	producerAt      = 43
 	producerEpochAt = 51
+	sequenceAt      = 53
 )
 
 // implicitAdd is the first version of Produce that puts partitions into the transaction (KIP-890). Before it, the producer has done so, and the coordinator is asked.
@@ -27,7 +29,19 @@ const implicitAdd = 12
 // enlisted is what the coordinator of a transactional Produce says: the partitions are in the transaction, or why the records cannot be written.
 type enlisted struct {
 	ends    map[txn.Partition]int64 // of the logs, before it was asked
+	missed  map[producedTo]error    // why the coordinator was not asked about a partition
 	refused *produceError
+}
+
+// log returns the log of a partition. A partition that was unavailable when the coordinator was asked stays so for
+// this request: its batch would otherwise be rejected as outside of the transaction, which is fatal to the producer.
+func (in enlisted) log(r *produced, t *kmsg.ProduceRequestTopic) (broker.LeaderLog, error) {
+	if in.missed != nil {
+		if err := in.missed[producedTo{t.Topic, t.TopicID, r.index}]; err != nil {
+			return broker.LeaderLog{}, err
+		}
+	}
+	return r.awaitLog(t)
 }
 
 // added stands for the end of a log at which the coordinator put the partition into the transaction. Whatever ends that raises the producer's epoch, so that no marker has
@@ -47,12 +61,13 @@ func (ca *call) enlist(req *kmsg.ProduceRequest, v *visitor) enlisted {
 			}
 			producer := txn.Producer{ID: int64(binary.BigEndian.Uint64(raw[producerAt:])), Epoch: int16(binary.BigEndian.Uint16(raw[producerEpochAt:]))}
 			r := produced{p: &produceCall{ca: ca, v: v}, index: t.Partitions[j].Partition}
-			l, err := r.log(t)
-			if ca.unheard(err) {
-				l, err = r.log(t)
-			}
+			l, err := r.awaitLog(t)
 			if err != nil {
-				continue // it is refused for that
+				if in.missed == nil {
+					in.missed = map[producedTo]error{}
+				}
+				in.missed[producedTo{t.Topic, t.TopicID, r.index}] = err
+				continue
 			}
 			if e.Producer != txn.Nobody && e.Producer != producer {
 				in.refused = &produceError{kerr.InvalidProducerIDMapping, "the batches of a request are of several producers"}

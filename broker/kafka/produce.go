@@ -26,6 +26,7 @@ type produceCall struct {
 	parts   []produced // of all topics, in the order of the request
 	alone   bool       // the client waits for this one request of one partition
 	pending atomic.Int32
+	retries atomic.Bool // a part has its retry code set
 	timer   *time.Timer // nil where nothing waits for other nodes
 }
 
@@ -47,6 +48,7 @@ type produced struct {
 	leader  leaderHint
 	limited bool   // it waits for other nodes, and for no longer than the client wants to
 	told    uint32 // of a limited one: 1 once there is a result; what comes later counts no more
+	retry   int32  // the error code, if the batch was not written and the client will send it again; accessed atomically
 }
 
 // leaderHint tells a client that asked the wrong node or with old knowledge where to go (KIP-951).
@@ -113,6 +115,9 @@ func produce(ca *call, body []byte) error {
 	if limited {
 		p.timer = time.AfterFunc(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, p.expire)
 	}
+	if p.retries.Load() || len(ca.c.rejected) > 0 {
+		ca.c.noteRejected(req, p) // before the client can have the response
+	}
 	ca.spend(quota.Produce, len(body))
 	p.completed(true)
 	return nil
@@ -152,10 +157,13 @@ func refuseProduce(ca *call, req *kmsg.ProduceRequest) *produceError {
 // append hands one partition's records to its log and returns the topic's name if it exists.
 func (r *produced) append(t *kmsg.ProduceRequestTopic, records []byte, in enlisted) (name string) {
 	ca := r.p.ca
-	l, err := r.log(t)
-	if ca.unheard(err) {
-		l, err = r.log(t)
+	earlier := ca.c.rejected.find(t, r.index, records)
+	if earlier.blocks() {
+		r.refuse(&produceError{kerr.TypedErrorForCode(earlier.code),
+			"an earlier batch for this partition was rejected, and this one must not overtake it"})
+		return ""
 	}
+	l, err := in.log(r, t)
 	if err == errMayNotWrite {
 		ca.denied(acl.Write, acl.Topic, strings.Clone(r.p.v.topic(t.Topic, t.TopicID)))
 	}
@@ -173,9 +181,12 @@ func (r *produced) append(t *kmsg.ProduceRequestTopic, records []byte, in enlist
 		return name
 	}
 	r.limited = l.Replicated && r.p.acks == -1
-	w := broker.Write{Local: r.p.acks != -1, Alone: r.p.alone}
+	w := broker.Write{Local: r.p.acks != -1, Alone: r.p.alone, FirstSequence: earlier.firstSequence()}
 	if in.ends != nil {
 		w.Confirmed, w.InTxn = in.confirmed(name, r.index)
+		if w.InTxn && w.Confirmed == added {
+			w.FirstSequence = new(int32) // every transaction has its own epoch, which begins with sequence 0
+		}
 	}
 	ca.c.s.b.Append(l, records, w, r.appended)
 	return name
@@ -270,6 +281,7 @@ func (r *produced) appended(a partition.Appended, err error) {
 func (r *produced) refuse(e *produceError) {
 	r.code, r.reason = e.code.Code, e.reason
 	r.err = e.code
+	r.noteRetry()
 	r.p.done()
 }
 
@@ -285,6 +297,7 @@ func (r *produced) fail(err error) {
 	if errors.As(err, &bad) && (bad.Reason == batch.BadCount || bad.Reason == batch.BadDelta) {
 		r.code = kerr.InvalidRecord.Code
 	}
+	r.noteRetry()
 	r.p.done()
 }
 

@@ -193,6 +193,7 @@ func writeTxnMarkers(ca *call, req *kmsg.WriteTxnMarkersRequest, done func(kmsg.
 	for i, m := range req.Markers {
 		resp.Markers[i].ProducerID = m.ProducerID
 		marks := coordinator.Marks{Producer: txn.Producer{ID: m.ProducerID, Epoch: m.ProducerEpoch}, CoordinatorEpoch: m.CoordinatorEpoch, Commit: m.Committed}
+		marks.EpochBumped = m.TransactionVersion >= 2
 		for _, t := range m.Topics {
 			for _, n := range t.Partitions {
 				marks.Partitions = append(marks.Partitions, txn.Partition{Topic: t.Topic, Index: n})

@@ -19,6 +19,11 @@ type AppendInfo struct {
 	Local       bool  // answered when this node has synced it, whatever other replicas have (acks=1)
 	InTxn       bool  // the producer's coordinator says that the partition is in the transaction,
 	TxnAsked    int64 // and said so after the log ended here: a marker that came since ended it
+
+	Marker MarkerOrigin // of a transaction marker
+	// FirstSequence is the highest sequence with which a producer that the log does not know may begin, because the
+	// caller knows that the batch with that sequence is still to come. Nil allows any.
+	FirstSequence *int32
 }
 
 // txnAsked is the log end at which a coordinator confirmed the transaction, -1 if none did.
@@ -201,7 +206,8 @@ func inspectRecords(h *batch.Header, raw []byte, cfg *Config, now int64) ([]byte
 	return stored, nil
 }
 
-// admit checks what depends on the log's state; it returns the original of a duplicate. mu is held, nothing changes.
+// admit checks what depends on the log's state; it returns the original of a duplicate. mu is held; only the
+// record of marker attempts changes.
 func (l *Log) admit(batches []incoming, info AppendInfo) (*BatchEntry, error) {
 	if err := l.admits(); err != nil {
 		return nil, err
@@ -222,10 +228,8 @@ func (l *Log) admit(batches []incoming, info AppendInfo) (*BatchEntry, error) {
 			continue
 		}
 		if h.IsControl() {
-			if m, ok := batch.ParseMarker(batches[i].raw); ok {
-				if err := l.producers.CheckMarker(h, m); err != nil {
-					return nil, fmt.Errorf("append to %s: %w", l.name, err)
-				}
+			if err := l.admitMarker(&batches[i], info.Marker); err != nil {
+				return nil, fmt.Errorf("append to %s: %w", l.name, err)
 			}
 			continue
 		}
@@ -237,6 +241,10 @@ func (l *Log) admit(batches []incoming, info AppendInfo) (*BatchEntry, error) {
 			at = l.producers.Now(h.ProducerID)
 		}
 		err := at.Check(h)
+		if first := info.FirstSequence; first != nil && !at.Known() && h.BaseSequence > *first {
+			err = fmt.Errorf("producer %d sent sequence %d before sequence %d was written: %w",
+				h.ProducerID, h.BaseSequence, *first, ErrOutOfOrderSequence)
+		}
 		if err == nil {
 			err = l.producers.CheckTxn(h, info.txnAsked())
 		}

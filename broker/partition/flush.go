@@ -206,6 +206,7 @@ func (l *Log) Roll(now int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.producers.Expire(now, cfg.ProducerExpiryMs, l.synced)
+	l.attempts.expire(&l.producers)
 	if l.admits() == nil && l.active.size > 0 && l.active.firstTime >= 0 && now-l.active.firstTime > cfg.segmentMs() {
 		l.rollNow(cfg)
 	}

@@ -62,6 +62,7 @@ type Log struct {
 	follows   bool  // another node leads in epoch
 	epochs    []EpochEntry
 	producers segment.Producers
+	attempts  markerAttempts
 	active    shape // of the segment that appends go to
 	tail      []*chunk
 	staged    []*staged   // appends that the journal does not have yet, in order: see Placer

@@ -1179,6 +1179,8 @@ type Mark struct {
 	CoordinatorEpoch int32                  `protobuf:"varint,3,opt,name=coordinator_epoch,json=coordinatorEpoch,proto3" json:"coordinator_epoch,omitempty"`
 	Commit           bool                   `protobuf:"varint,4,opt,name=commit,proto3" json:"commit,omitempty"`
 	Partitions       []*TopicPartitions     `protobuf:"bytes,5,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	EpochBumped      bool                   `protobuf:"varint,6,opt,name=epoch_bumped,json=epochBumped,proto3" json:"epoch_bumped,omitempty"` // producer_epoch is above the epoch of the transaction's records (KIP-890)
+	Attempt          int64                  `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`                            // increases with every marker request of the coordinator's process; 0: not numbered
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1246,6 +1248,20 @@ func (x *Mark) GetPartitions() []*TopicPartitions {
 		return x.Partitions
 	}
 	return nil
+}
+
+func (x *Mark) GetEpochBumped() bool {
+	if x != nil {
+		return x.EpochBumped
+	}
+	return false
+}
+
+func (x *Mark) GetAttempt() int64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
 }
 
 // MarkResponse has a code for each partition, in the order of the request.
@@ -1381,7 +1397,7 @@ const file_peer_proto_rawDesc = "" +
 	"\x0eEnlistResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\":\n" +
 	"\vMarkRequest\x12+\n" +
-	"\x05marks\x18\x01 \x03(\v2\x15.chronik.peer.v1.MarkR\x05marks\"\xd5\x01\n" +
+	"\x05marks\x18\x01 \x03(\v2\x15.chronik.peer.v1.MarkR\x05marks\"\x92\x02\n" +
 	"\x04Mark\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12%\n" +
@@ -1390,7 +1406,9 @@ const file_peer_proto_rawDesc = "" +
 	"\x06commit\x18\x04 \x01(\bR\x06commit\x12@\n" +
 	"\n" +
 	"partitions\x18\x05 \x03(\v2 .chronik.peer.v1.TopicPartitionsR\n" +
-	"partitions\"$\n" +
+	"partitions\x12!\n" +
+	"\fepoch_bumped\x18\x06 \x01(\bR\vepochBumped\x12\x18\n" +
+	"\aattempt\x18\a \x01(\x03R\aattempt\"$\n" +
 	"\fMarkResponse\x12\x14\n" +
 	"\x05codes\x18\x01 \x03(\x05R\x05codes*>\n" +
 	"\aPurpose\x12\t\n" +

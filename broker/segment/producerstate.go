@@ -81,6 +81,9 @@ func standing(entries []BatchEntry) Sequence {
 	return Sequence{known: true, epoch: e.Epoch, last: e.LastSequence}
 }
 
+// Known says whether the log remembers the producer.
+func (s Sequence) Known() bool { return s.known }
+
 // After is where a producer stands once a batch is in the log.
 func After(h *batch.Header) Sequence {
 	return Sequence{known: true, epoch: h.ProducerEpoch, last: h.LastSequence()}

@@ -148,12 +148,17 @@ func (p *Producers) CheckTxn(h *batch.Header, asked int64) error {
 	return nil
 }
 
-// CheckMarker says whether a marker may enter the log. One of the epoch that is known may: a coordinator repeats it when it does not know whether it was
-// written.
-func (p *Producers) CheckMarker(h *batch.Header, m batch.Marker) error {
+// CheckMarker says whether a marker may enter the log. A marker with the producer's current epoch may, because a
+// coordinator repeats a marker when it does not know whether it was written. The exception is a marker whose epoch was
+// bumped when its transaction ended: an open transaction with that epoch is the producer's next one (KIP-1228).
+func (p *Producers) CheckMarker(h *batch.Header, m batch.Marker, epochBumped bool) error {
 	entries := p.byID[h.ProducerID]
 	if at := standing(entries); at.known && h.ProducerEpoch < at.epoch {
 		return fmt.Errorf("a marker for producer %d has epoch %d, the newest is %d: %w", h.ProducerID, h.ProducerEpoch, at.epoch, ErrInvalidProducerEpoch)
+	}
+	if epochBumped && h.ProducerEpoch < math.MaxInt16 && p.InTxn(h.ProducerID, h.ProducerEpoch) {
+		return fmt.Errorf("a marker for producer %d arrived after the next transaction began in epoch %d: %w",
+			h.ProducerID, h.ProducerEpoch, ErrInvalidProducerEpoch)
 	}
 	if newest := coordinatorOf(entries); m.CoordinatorEpoch < newest {
 		return fmt.Errorf("a marker for producer %d is of coordinator epoch %d, the newest is %d: %w", h.ProducerID, m.CoordinatorEpoch, newest, ErrCoordinatorFenced)
