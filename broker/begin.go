@@ -3,6 +3,8 @@ package broker
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,15 +32,18 @@ func (b *Broker) begin(ctx context.Context) (*invitation, error) {
 		tls = b.peer.TLS
 	}
 	for {
-		id := b.dir.Identity()
-		me := peer.Identity{NodeID: id.NodeID, DirectoryID: id.DirectoryID}
-		join, wait, err := decide(me, askAll(ctx, b.static.Peers(), tls))
+		me, answers := b.introduction(), askAll(ctx, b.static.Peers(), tls)
+		join, wait, err := decide(me, answers)
+		level := slog.LevelInfo
+		if join == nil && wait == "" && err == nil {
+			wait, level = sharedAddress(me, b.peerAt, answers, askAll(ctx, b.static.Peers(), tls)), slog.LevelWarn
+		}
 		if err != nil || wait == "" {
 			return join, err
 		}
 		if wait != told {
 			told = wait
-			b.logger.Info("a new node waits for its peers", "cause", wait)
+			b.logger.Log(ctx, level, "a new node waits for its peers", "cause", wait)
 		}
 		select {
 		case <-ctx.Done():
@@ -96,4 +101,25 @@ func decide(me peer.Identity, peers []asked) (join *invitation, wait string, err
 		return nil, "a peer with a lower node.id founds the cluster", nil
 	}
 	return nil, "", nil
+}
+
+// sharedAddress says why two rounds of responses do not prove that this node has seen all its peers, or returns "".
+// Behind a load balancer or a DNS name with several addresses, each node sees only some of the others, and several
+// would bootstrap a cluster. own is the advertised address of this node.
+func sharedAddress(me peer.Identity, own string, first, second []asked) string {
+	const next = "; chronik.peers must list one address for each node, not one that several nodes share"
+	isSelf := func(p asked) bool { return p.DirectoryID == me.DirectoryID }
+	listsSelf := slices.ContainsFunc(first, isSelf)
+	listsOthers := slices.ContainsFunc(first, func(p asked) bool { return !isSelf(p) })
+	for i, p := range first {
+		switch {
+		case second[i].err != nil || second[i].Identity != p.Identity:
+			return "the response from " + p.address + " changes" + next
+		case !listsOthers && p.address != own:
+			return "only this node responds at " + p.address + next
+		case !listsSelf && p.PeersDigest != "" && p.PeersDigest == me.PeersDigest:
+			return fmt.Sprintf("node %d has the same chronik.peers, in which this node does not find itself%s", p.NodeID, next)
+		}
+	}
+	return ""
 }

@@ -97,9 +97,12 @@ type Broker struct {
 	keeper       atomic.Pointer[controller.Keeper] // of the lease; nil where the node is alone, and until it is registered
 	extents      controller.Memory                 // of the other nodes
 	fullDisks    sync.Map                          // ids of the other nodes that said so
-	told         controller.Extent                 // what the others remember of this one, at its start
-	oldDisk      bool                              // the journal had reached further once
 	producerIDs  producerIDs
+
+	probes            probes
+	oldDisk           atomic.Bool // the data directory was rolled back
+	oldDiskRegistered atomic.Bool // a registration has reported that
+	excludeOnce       sync.Once
 
 	round      atomic.Pointer[round] // of the reconciler
 	logsMu     sync.RWMutex
@@ -170,8 +173,12 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	}
 	b.dir, b.nodeID = dir, dir.Identity().NodeID
 	b.space = b.newSpace()
+	b.loadRollback()
 	b.connect()
 	if err := b.recover(ctx); err != nil {
+		if failure := b.Err(); failure != nil {
+			err = fmt.Errorf("the node stopped itself: %w", failure)
+		}
 		return nil, errors.Join(err, b.abandon())
 	}
 	b.startBackground()
@@ -187,6 +194,9 @@ func (b *Broker) recover(ctx context.Context) error {
 		if err == nil {
 			cluster, err = b.begin(ctx)
 		}
+		if err == nil && cluster != nil { // before the first greeting, which names the cluster
+			err = b.dir.Join(cluster.id)
+		}
 		if err != nil {
 			return err
 		}
@@ -198,7 +208,7 @@ func (b *Broker) recover(ctx context.Context) error {
 	if err == nil {
 		err = b.openRaft(ctx, founding && cluster == nil, cluster != nil)
 	}
-	if !founding && cluster == nil && b.forgot(err) {
+	if !founding && cluster == nil && b.raft == nil && b.forgot(err) {
 		if cluster, err = b.rejoin(ctx, err); err == nil {
 			err = b.openRaft(ctx, false, true)
 		}
@@ -237,8 +247,11 @@ func (b *Broker) openRaft(ctx context.Context, found, join bool) error {
 		FS: b.fs, Dir: b.dir.Path(datadir.RaftDir), DirID: id.DirectoryID, MemberID: id.MemberID, Found: found, Join: join,
 		StateMachine: b.machine, Logger: b.logger, Log: raftlog.Options{Evidence: b.saveRaftTail},
 	}
+	if b.probes.newMember = found || join; b.probes.newMember {
+		b.probes.suspended = nil // that concerned the previous member
+	}
 	if b.network != nil {
-		o.Transport = b.network
+		o.Transport = raftTransport{b}
 	}
 	node, err := consensus.Start(ctx, o)
 	if errors.Is(err, raftlog.ErrMissing) {
@@ -247,14 +260,6 @@ func (b *Broker) openRaft(ctx context.Context, found, join bool) error {
 	if err != nil {
 		return fmt.Errorf("metadata group: %w", err)
 	}
-	if !found && !join {
-		b.introduce(b.Image())
-		if err := b.compareRaft(ctx, node.Status().LastIndex); err != nil {
-			err = errors.Join(err, node.Stop())
-			b.machine.Clear()
-			return err
-		}
-	}
 	b.raft = node
 	b.startController()
 	close(b.raftSet)
@@ -262,11 +267,12 @@ func (b *Broker) openRaft(ctx context.Context, found, join bool) error {
 	if r := node.Report(); r != nil {
 		b.recovered = recoveredRaft{Term: r.Term, Vote: r.Vote, Commit: r.Commit, LastIndex: r.Last, ConfState: confState(node.Status())}
 	}
-	if b.peer != nil {
-		b.introduce(b.Image())
-		b.peer.Handle(b.network, peers{b})
+	b.probes.raftIndex = b.recovered.LastIndex
+	if err := b.checkDirectory(ctx); err != nil {
+		return err
 	}
-	return nil
+	b.introduce(b.Image())
+	return b.startProbes(ctx)
 }
 
 // saveRaftTail keeps the bytes of a torn end of Raft's log before it is cut, and notes it in the ledger.
@@ -295,7 +301,14 @@ func confState(s consensus.Status) string {
 // SetListeners registers this process as the broker under the addresses that clients shall use, then serves: the leader epoch of every
 // partition that it leads rises, __consumer_offsets begins to load. Called once.
 func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint) error {
-	if err := b.registerAs(ctx, b.process, endpoints); err != nil {
+	err := b.awaitLeader(ctx)
+	if err == nil {
+		err = b.registerAs(ctx, b.process, endpoints)
+	}
+	if err != nil {
+		if failure := b.raftFailure(); failure != nil {
+			b.fail(failure)
+		}
 		if failure := b.Err(); failure != nil {
 			return fmt.Errorf("the node stopped itself: %w", failure)
 		}
@@ -312,7 +325,9 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 }
 
 func (b *Broker) registerAs(ctx context.Context, incarnation [16]byte, endpoints []metadata.Endpoint) error {
-	b.incarnation.Store(&incarnation)
+	// Only a new incarnation takes the node out of the ISRs of the replicas that it reports.
+	previous := b.incarnation.Swap(&incarnation)
+	reportsRollback := b.oldDisk.Load() && (previous == nil || *previous != incarnation)
 	for format := uint32(0); format != b.Image().Format; { // once more if it rose meanwhile: the metadata lack what only the newer one can say
 		format = b.Image().Format
 		if _, err := b.propose(ctx, b.registration(incarnation, endpoints, format)); err != nil && b.Image().Format == format {
@@ -326,6 +341,9 @@ func (b *Broker) registerAs(ctx context.Context, incarnation [16]byte, endpoints
 	}
 	for _, l := range b.allLogs() {
 		l.Doubted()
+	}
+	if reportsRollback {
+		b.rollbackRegistered()
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -28,6 +28,7 @@ type members struct {
 	peers string
 	at    map[int32]string
 	nodes map[int32]*member
+	log   slog.Handler // nil discards
 }
 
 type member struct {
@@ -44,36 +45,6 @@ func newMembers(t *testing.T, ids ...int32) *members {
 		disks[id] = vfs.NewMem(uint64(id))
 	}
 	m.start(disks)
-	return m
-}
-
-// reserve finds an address for each node.
-func reserve(t *testing.T, ids ...int32) *members {
-	m := &members{t: t, at: map[int32]string{}, nodes: map[int32]*member{}}
-	var all []string
-	var reserved []net.Listener
-	for _, id := range ids {
-		var l net.Listener
-		err := errors.New("not tried")
-		for try := 0; err != nil && try < 100; try++ { // below the ports that the kernel gives to clients: the node will want its own again
-			l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 25000+rand.IntN(3500)))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.at[id] = l.Addr().String()
-		all = append(all, m.at[id])
-		reserved = append(reserved, l) // until all addresses are known, and differ
-	}
-	for _, l := range reserved {
-		_ = l.Close()
-	}
-	m.peers = strings.Join(all, ",")
-	t.Cleanup(func() {
-		for _, id := range ids {
-			m.cut(id)
-		}
-	})
 	return m
 }
 
@@ -97,7 +68,18 @@ func (m *members) start(disks map[int32]*vfs.Mem) {
 	}
 }
 
+// open starts a node, and restarts it when it asks for that, as `chronik serve` does.
 func (m *members) open(id int32, disk *vfs.Mem) (*member, error) {
+	for {
+		n, err := m.openOnce(id, disk)
+		if !errors.Is(err, ErrRestart) {
+			return n, err
+		}
+		n.stop()
+	}
+}
+
+func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 	l, err := net.Listen("tcp", m.at[id])
 	if err != nil {
 		return nil, err
@@ -113,7 +95,7 @@ func (m *members) open(id int32, disk *vfs.Mem) (*member, error) {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Minute)
 	defer cancel()
 	n.Broker, err = Open(ctx, Options{
-		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(slog.DiscardHandler), Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id],
+		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(cmp.Or(m.log, slog.DiscardHandler)), Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id],
 	})
 	if err != nil {
 		return n, err
@@ -130,13 +112,18 @@ func (m *members) cut(id int32) *vfs.Mem {
 	delete(m.nodes, id)
 	left := n.disk.CrashMode(rand.New(rand.NewPCG(uint64(id), 2)), vfs.None)
 	n.disk.PowerOff()
+	n.stop()
+	return left
+}
+
+// stop closes a node and its peer port.
+func (n *member) stop() {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = n.port.Shutdown(now)
 	if n.Broker != nil {
 		_ = n.Close(now)
 	}
-	return left
 }
 
 // await waits for something that the cluster brings about by itself.
@@ -358,8 +345,8 @@ func TestOldDisk(t *testing.T) {
 		m.start(map[int32]*vfs.Mem{id: n.disk})
 	}
 	m.start(map[int32]*vfs.Mem{2: old})
-	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].oldDisk {
-		t.Errorf("member %x is in the group again with an old disk (noticed: %v)", now.MemberID, m.nodes[2].oldDisk)
+	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].oldDisk.Load() {
+		t.Errorf("member %x is in the group again with an old disk (noticed: %v)", now.MemberID, m.nodes[2].oldDisk.Load())
 	}
 	m.inSync("t")
 	m.inSync("later")

@@ -3,23 +3,21 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"chronik.dev/chronik/broker/controller"
+	"chronik.dev/chronik/broker/peer"
 	"chronik.dev/chronik/broker/peerpb"
 )
 
-// A disk that comes back as it was an hour ago, from a snapshot or a clone, is whole and forgets what it had promised: votes, and records that it had confirmed. Only the others
-// can tell. So the nodes tell each other, once a second, how far their synced logs reach, and each asks before it takes part again. What
-// they tell is kept in the checkpoint; of nodes that start at the same moment, none can be asked yet.
+// A disk that is restored from a snapshot is consistent, but has lost votes and acknowledged records. Only the other
+// nodes can tell. So the nodes report to each other once a second how far their fsynced logs reach, and keep those
+// reports in their checkpoints. probe.go compares them with the data directory after a restart.
 
 const (
 	tellEvery = time.Second
-	askTime   = time.Second // a start waits so long for those that do not answer
+	askTime   = time.Second // limits one round of reports
 )
 
 var errOldDisk = errors.New("the disk is in an older state than this node told others")
@@ -36,93 +34,55 @@ func (b *Broker) tellExtent() {
 	}
 	ticker := time.NewTicker(tellEvery)
 	defer ticker.Stop()
-	for told := false; ; {
+	for {
 		select {
 		case <-b.quit:
 			return
 		case <-ticker.C:
 			b.space.look()
 			b.yieldMetadata(b.draining)
-			if removed := b.tellOthers(); removed && !told {
-				told = true
-				b.logger.Error("this node was removed from its cluster while the others could not reach it: it serves nothing until it is started again, and then joins as a new member")
-			}
+			b.tellOthers()
+			b.registerRollback()
 		}
 	}
 }
 
-// tellOthers tells every other node how far this one's logs reach, and whether its disk is full. While nobody leads the metadata group, it also greets the addresses in
-// chronik.peers: who is greeted learns where this node is now. After a move of all nodes the metadata have only addresses of before, and no leader could change them. It
-// returns whether somebody who knows more than this node says that it is no member any more.
-func (b *Broker) tellOthers() bool {
+// tellOthers reports this node's extent, and whether its disk is full, to every verified member.
+func (b *Broker) tellOthers() {
 	ctx, cancel := context.WithTimeout(b.draining, askTime)
 	defer cancel()
 	e := b.extent()
-	r := &peerpb.BeatRequest{NodeId: b.nodeID, SyncedLsn: e.JournalLSN, RaftIndex: e.RaftIndex, DiskFull: b.diskFull(b.nodeID)}
-	var wait sync.WaitGroup
-	var removed atomic.Bool
-	hear := func(answer *peerpb.BeatResponse, _ error) { // who does not answer is told the next time
-		if by := answer.GetRemovedBy(); by > 0 && by >= e.RaftIndex {
-			removed.Store(true)
-		}
+	r := &peerpb.BeatRequest{
+		NodeId: b.nodeID, SyncedLsn: e.JournalLSN, RaftIndex: e.RaftIndex, DiskFull: b.diskFull(b.nodeID),
+		ResetExtent: b.oldDiskRegistered.Load(),
 	}
+	var wait sync.WaitGroup
 	for _, other := range b.Image().Brokers {
-		if other.NodeID != b.nodeID && other.Peer != "" {
-			wait.Go(func() { hear(b.network.Beat(ctx, other.Member, r)) })
-		}
-	}
-	if b.raft.Status().Leader == 0 {
-		for _, address := range b.static.Peers() {
-			wait.Go(func() { hear(b.network.BeatAt(ctx, address, r)) })
+		if other.NodeID != b.nodeID && b.isVerified(other.Member) {
+			wait.Go(func() { _, _ = b.network.Beat(ctx, other.Member, r) }) // the next round repeats it
 		}
 	}
 	wait.Wait()
-	return removed.Load()
 }
 
-// compareRaft asks, before this member votes or confirms anything, whether it had more once, or was replaced since. It asks at addresses: since a disk was copied, every other
-// member may have been replaced too.
-func (b *Broker) compareRaft(ctx context.Context, last uint64) error {
-	if b.network == nil || len(b.static.Peers()) == 0 {
-		return nil
+// remember stores the extent that another node reports, and returns the highest that it is known to have had.
+func (b *Broker) remember(ctx context.Context, from peer.Node, r *peerpb.BeatRequest) controller.Extent {
+	e := controller.Extent{JournalLSN: r.GetSyncedLsn(), RaftIndex: r.GetRaftIndex()}
+	if r.GetResetExtent() {
+		b.extents.Reset(from.Directory, e)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	addresses := slices.Clone(b.static.Peers())
-	for _, r := range b.Image().Brokers {
-		if r.NodeID != b.nodeID && r.Peer != "" && !slices.Contains(addresses, r.Peer) {
-			addresses = append(addresses, r.Peer)
+	highest := b.extents.Tell(from.Directory, e)
+	if e != (controller.Extent{}) || r.GetBrokerEpoch() != 0 {
+		return highest
+	}
+	// This is a probe. A leader also knows what the member acknowledged since its last report. Entries that are not
+	// committed do not count, because another leader may have truncated them.
+	commit := b.raft.Status().Commit
+	members, _ := b.raft.Members(ctx) // fails if this node or the call is ending
+	for _, m := range members {
+		if m.ID == from.Member {
+			highest.RaftIndex = max(highest.RaftIndex, min(m.Match, commit))
 		}
 	}
-	var wait sync.WaitGroup
-	var mu sync.Mutex
-	removed := uint64(0)
-	for _, address := range addresses {
-		wait.Go(func() {
-			answer, err := b.network.BeatAt(ctx, address, &peerpb.BeatRequest{NodeId: b.nodeID})
-			if err != nil {
-				return // it is down, starts itself, or is this node
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			b.told.JournalLSN, b.told.RaftIndex = max(b.told.JournalLSN, answer.GetHighestLsn()), max(b.told.RaftIndex, answer.GetHighestRaftIndex())
-			removed = max(removed, answer.GetRemovedBy())
-		})
-	}
-	wait.Wait()
-	switch member := b.dir.Identity().MemberID; {
-	case last < b.told.RaftIndex:
-		return fmt.Errorf("%w: the log of the metadata group ends at index %d, and had reached %d", errOldDisk, last, b.told.RaftIndex)
-	case removed >= last && removed > 0: // else who says so may not have heard yet that this member was added
-		return fmt.Errorf("%w: the metadata group has given up member %x by index %d, and the log here ends at %d", errOldDisk, member, removed, last)
-	}
-	return nil
-}
-
-// compareJournal says the same of the journal. The partitions are then not trusted: this node leaves their in-sync sets, and gets from their leaders what it lacks.
-func (b *Broker) compareJournal() {
-	if synced := uint64(b.journal.Synced()); synced < b.told.JournalLSN {
-		b.oldDisk = true
-		b.tell("wal", "", fmt.Sprintf("the journal ends at LSN %d, and had reached %d: the disk was put back to an older state; the partitions get from other nodes what they lack", synced, b.told.JournalLSN), errOldDisk)
-	}
+	return highest
 }

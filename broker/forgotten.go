@@ -24,7 +24,7 @@ import (
 // forgot says whether an error of the metadata group means that this member's state is lost, and whether others have it.
 func (b *Broker) forgot(err error) bool {
 	var damage *raftlog.DamageError
-	return (errors.Is(err, raftlog.ErrMissing) || errors.Is(err, errOldDisk) || errors.As(err, &damage)) && b.network != nil && len(b.static.Peers()) > 0
+	return (errors.Is(err, raftlog.ErrMissing) || errors.As(err, &damage)) && b.network != nil && len(b.static.Peers()) > 0
 }
 
 // rejoin makes this node a new member of its cluster, once a peer has answered that knows it. why is nil if that had begun before. A founded directory never
@@ -35,16 +35,25 @@ func (b *Broker) rejoin(ctx context.Context, why error) (*invitation, error) {
 	if err != nil || why == nil {
 		return cluster, err
 	}
+	return cluster, b.discardRaft(why)
+}
+
+// discardRaft moves raft/ to quarantine/ and draws a new member ID. Raft is not running.
+func (b *Broker) discardRaft(why error) error {
+	id := b.dir.Identity()
 	if err := b.dir.Rejoin(); err != nil { // first: a start after a crash takes what then is in raft/ for an unfinished joining
-		return nil, err
+		return err
 	}
 	b.attach()
 	kept, err := b.dir.Quarantine(datadir.RaftDir, why.Error())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
+		return err
+	}
+	if b.oldDisk.Load() {
+		b.markRollback(why, false)
 	}
 	b.tell(datadir.RaftDir, kept, fmt.Sprintf("the state of the metadata group was lost; the node joins its cluster again as member %x, no longer as %x", b.dir.Identity().MemberID, id.MemberID), why)
-	return cluster, nil
+	return nil
 }
 
 // findCluster waits for a peer that belongs to this node's cluster.

@@ -55,10 +55,17 @@ func TestLostVote(t *testing.T) {
 	id := m.nodes[1].Identity()
 	m.cut(1)
 	m.await("no leader", func() bool { return m.nodes[2].Raft().Leader == 0 })
-	for want, directory := range map[string][16]byte{"chronik recover collect": {9}, "at the moment": id.DirectoryID} {
-		answer, err := m.nodes[2].admit(t.Context(), peer.Node{ID: 1, Member: 99, Directory: directory})
-		if err != nil || !strings.Contains(answer.GetRefusal(), want) {
-			t.Errorf("directory %x: %q, %v; want %q", directory, answer.GetRefusal(), err, want)
+	for _, c := range []struct {
+		from peer.Node
+		want string
+	}{
+		{peer.Node{ID: 1, Member: 99, Directory: [16]byte{9}}, "chronik recover collect"},
+		{peer.Node{ID: 1, Member: 99, Directory: id.DirectoryID}, "chronik recover collect"}, // it has lost only raft/
+		{peer.Node{ID: 3, Member: 99, Directory: [16]byte{9}}, "at the moment"},
+	} {
+		answer, err := m.nodes[2].admit(t.Context(), c.from)
+		if err != nil || !strings.Contains(answer.GetRefusal(), c.want) {
+			t.Errorf("%+v: %q, %v; want %q", c.from, answer.GetRefusal(), err, c.want)
 		}
 	}
 }

@@ -104,9 +104,15 @@ func (b *Broker) beaten(ctx context.Context, from peer.Node, r *peerpb.BeatReque
 		return nil, fmt.Errorf("node %d is configured to be alone: set chronik.peers there, and start it again", b.nodeID)
 	}
 	b.diskToldFull(from.ID, r.GetDiskFull())
-	told := b.extents.Tell(from.Directory, controller.Extent{JournalLSN: r.GetSyncedLsn(), RaftIndex: r.GetRaftIndex()})
-	group := b.raft.Status()
-	answer := &peerpb.BeatResponse{Leader: group.Leader, HighestLsn: told.JournalLSN, HighestRaftIndex: told.RaftIndex}
+	told, group := b.remember(ctx, from, r), b.raft.Status()
+	answer := &peerpb.BeatResponse{
+		Leader: group.Leader, HighestLsn: told.JournalLSN, HighestRaftIndex: told.RaftIndex,
+		LastTerm: group.LastTerm, LastIndex: group.LastIndex, Voters: votersOf(group.ConfState),
+	}
+	if b.suspension() != nil {
+		answer.Suspended, answer.Leader = true, 0
+		return answer, nil
+	}
 	if !inGroup(group.ConfState, from.Member) {
 		answer.RemovedBy = group.Applied
 	}

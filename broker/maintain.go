@@ -48,7 +48,7 @@ func (b *Broker) watch() {
 		case <-b.journal.Failed():
 			b.fail(b.journal.Err())
 		case <-b.raft.Failed():
-			b.fail(b.raft.Err())
+			b.fail(b.raftFailure())
 		case <-b.quit:
 		case <-ticker.C:
 			wal := b.dir.Path(datadir.WalDir)
@@ -202,6 +202,7 @@ func (b *Broker) close() error {
 // abandon gives back what is open without writing anything that a clean stop would.
 func (b *Broker) abandon() error {
 	var errs []error
+	b.stopProbes()
 	if b.env != nil && b.env.Pool != nil {
 		b.env.Pool.Close()
 		b.env.Placer.Close()

@@ -34,21 +34,25 @@ const (
 
 // join brings an empty node into the cluster that a peer knows: it returns when the node has the cluster's metadata.
 func (b *Broker) join(ctx context.Context, cluster invitation) error {
-	if err := b.dir.Join(cluster.id); err != nil {
-		return err
-	}
-	for told := ""; b.Image().ClusterID == ""; {
+	// Every peer is asked in turn: the first one may be joining too, or be cut off from the leader.
+	addresses := append([]string{cluster.address}, b.static.Peers()...)
+	for told := map[string]string{}; b.Image().ClusterID == ""; {
 		wait := joinPause
-		if err := b.askToJoin(ctx, cluster.address); err == nil {
-			wait = snapshotTime // each further request begins anew
-		} else if err.Error() != told {
-			told = err.Error()
-			b.logger.Warn("not in the cluster yet; it is tried again", "cluster", cluster.id, "address", cluster.address, "error", err)
+		for _, address := range addresses {
+			err := b.askToJoin(ctx, address)
+			if err == nil {
+				wait = snapshotTime // each further request begins anew
+				break
+			}
+			if err.Error() != told[address] && address != b.peerAt {
+				told[address] = err.Error()
+				b.logger.Warn("not in the cluster yet; it is tried again", "cluster", cluster.id, "address", address, "error", err)
+			}
 		}
 		arrived, cancel := context.WithTimeout(ctx, wait)
 		_ = b.machine.reach(arrived, 1) // if not, the request is made again
 		cancel()
-		if err := errors.Join(context.Cause(ctx), b.raft.Err()); err != nil {
+		if err := errors.Join(context.Cause(ctx), b.raft.Err(), b.Err()); err != nil {
 			return fmt.Errorf("join cluster %s: %w", cluster.id, err)
 		}
 	}
@@ -83,6 +87,10 @@ func (b *Broker) admit(ctx context.Context, from peer.Node) (*peerpb.JoinRespons
 		return &peerpb.JoinResponse{ClusterId: b.ClusterID(), Refusal: fmt.Sprintf(format, args...)}, nil
 	}
 	group, image := b.raft.Status(), b.Image()
+	if b.suspension() != nil || image.ClusterID == "" {
+		return refuse("node %d has no usable metadata either, and waits for the other nodes; if most nodes have lost theirs, "+
+			"stop all nodes and run `chronik recover collect` on the others", b.nodeID)
+	}
 	if group.Leader != group.MemberID {
 		leader := memberOf(image, group.Leader)
 		if leader == nil {
@@ -102,10 +110,13 @@ func (b *Broker) admit(ctx context.Context, from peer.Node) (*peerpb.JoinRespons
 		return refuse("the cluster speaks metadata format %d, and several nodes need %d: start every node with this version first", image.Format, metapb.ReplicaFormat)
 	case from.ID == b.nodeID || old != nil && !old.Fenced && old.Directory != from.Directory:
 		return refuse("node.id %d belongs to a node that runs with another data directory; give this one its own node.id, or stop the other", from.ID)
+	case old != nil && !old.Fenced && old.Peer != from.Address && b.network.Connected(old.Member):
+		return refuse("node %d runs at %s on a copy of this data directory; stop one of the two for good", from.ID, old.Peer)
 	case slices.Contains(group.ConfState.GetVoters(), from.Member):
 		return refuse("member %x votes already, and its data directory is empty: remove identity.0 and identity.1 there, so that it joins as a new disk", from.Member)
 	}
 	b.network.Know(from)
+	b.probeAll(ctx, []string{from.Address}) // or the first snapshot for it would be dropped
 	if slices.Contains(group.ConfState.GetLearners(), from.Member) {
 		// It had begun to join and starts over: the leader must not believe that it still has what it had confirmed.
 		if err := b.reconfigure(ctx, raftpb.ConfChangeRemoveNode, from.Member); err != nil {
@@ -119,11 +130,11 @@ func (b *Broker) admit(ctx context.Context, from peer.Node) (*peerpb.JoinRespons
 	return &peerpb.JoinResponse{ClusterId: b.ClusterID()}, nil
 }
 
-// lostVote says whether a node that wants to join voted with another disk.
+// lostVote says whether a node that wants to join voted as another member.
 func lostVote(image *metadata.Image, votes []uint64, node peer.Node) bool {
 	return slices.ContainsFunc(votes, func(m uint64) bool {
 		r := memberOf(image, m)
-		return r != nil && r.NodeID == node.ID && r.Directory != node.Directory
+		return r != nil && r.NodeID == node.ID && r.Member != node.Member
 	})
 }
 

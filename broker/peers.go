@@ -2,13 +2,16 @@ package broker
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metapb"
 	"chronik.dev/chronik/broker/peer"
@@ -20,7 +23,11 @@ import (
 // peers is what this node does with what other nodes ask of it.
 type peers struct{ b *Broker }
 
-func (p peers) Step(_ peer.Node, m *raftpb.Message) { p.b.raft.Step(m) }
+func (p peers) Step(from peer.Node, m *raftpb.Message) {
+	if p.b.mayExchange(from.Member, from.Address) && p.b.mayElect(m) {
+		p.b.raft.Step(m)
+	}
+}
 
 func (p peers) Propose(ctx context.Context, _ peer.Node, command []byte) (*peerpb.ProposeResponse, error) {
 	return p.b.proposeFor(ctx, command)
@@ -80,6 +87,9 @@ func (b *Broker) self() peer.Node {
 // gone says why another node is no member of the cluster any more: it knows the cluster up to an index that this one knows, too, and there it is none. One that knows more than this
 // one may have been added since.
 func (b *Broker) gone(node peer.Node) string {
+	if len(b.static.Peers()) == 0 { // a single node has no members, whatever a caller claims to be
+		return fmt.Sprintf("node %d is configured to be alone: set chronik.peers there, and start it again", b.nodeID)
+	}
 	if node.Applied == 0 || !b.grouped() {
 		return ""
 	}
@@ -98,10 +108,11 @@ func inGroup(c *raftpb.ConfState, member uint64) bool {
 // clients could contradict the others.
 func (b *Broker) outdated(by peer.Node) {
 	dir := words.Quote(b.dir.Path())
-	b.fail(refusef("cluster %s lost the majority of its nodes and was recovered without this one, as node %d at %s knows (recovery epoch %d; %s is of epoch %d). "+
+	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, as node %d at %s knows (recovery epoch %d; %s is of epoch %d). "+
 		"No record here was removed. If the plan of the recovery counts this node among the survivors, run chronik recover apply --dir %s PLAN; else keep the directory for the "+
 		"records that only it may have (chronik wal replay), and start the node with an empty one: it joins as a new disk",
-		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, b.self().Recovery.Epoch, dir))
+		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, b.self().Recovery.Epoch, dir)
+	b.excludeOnce.Do(func() { b.fail(b.exclude(datadir.Exclusion{Reason: reason, RecoveryEpoch: by.Recovery.Epoch})) })
 	b.drain()
 }
 
@@ -110,10 +121,17 @@ func (b *Broker) attach() {
 	if b.peer == nil {
 		return
 	}
+	b.peer.Attach(b.introduction())
+}
+
+// introduction is this node's response to peer.Ask.
+func (b *Broker) introduction() peer.Identity {
 	id := b.dir.Identity()
-	b.peer.Attach(peer.Identity{
+	peers := strings.Join(slices.Sorted(slices.Values(b.static.Peers())), ",")
+	return peer.Identity{
 		NodeID: id.NodeID, ClusterID: id.ClusterID, DirectoryID: id.DirectoryID, MemberID: id.MemberID, Founded: id.Founded, Version: b.version,
-	})
+		Process: fmt.Sprintf("%x", b.process), PeersDigest: fmt.Sprintf("%x", sha256.Sum256([]byte(peers))),
+	}
 }
 
 func (p peers) Beat(ctx context.Context, from peer.Node, r *peerpb.BeatRequest) (*peerpb.BeatResponse, error) {

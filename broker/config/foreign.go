@@ -15,7 +15,7 @@ var unused = map[string]string{
 	"controller.quorum.bootstrap.servers":              "chronik.peers lists the other nodes",
 	"controller.listener.names":                        "controllers do not talk Kafka's protocol",
 	"inter.broker.listener.name":                       "nodes talk to each other on chronik.peer.listener",
-	"zookeeper.connect":                                "there is no ZooKeeper",
+	"zookeeper.connect":                                "there is no ZooKeeper; chronik.peers lists the other nodes",
 	"num.network.threads":                              "connections are goroutines",
 	"num.io.threads":                                   "connections are goroutines",
 	"num.replica.fetchers":                             "leaders send records to followers as they come",
@@ -82,6 +82,15 @@ var promises = []struct {
 		"every node is both broker and controller: a file for a controller alone has no use here; take the broker's"},
 	{"controller.quorum.voters", onlyOne, "it names several nodes, and this one would be a cluster of its own; chronik.peers lists the others"},
 	{"controller.quorum.bootstrap.servers", onlyOne, "it names several nodes, and this one would be a cluster of its own; chronik.peers lists the others"},
+	{"zookeeper.connect", singleBroker, "this is the file of one broker of several, which would be a cluster of its own; " +
+		"list the other nodes in chronik.peers, or remove the key to run a single node"},
+}
+
+// singleBroker reports whether a file for ZooKeeper mode can be used as it is. Such a file does not list the brokers,
+// but an ensemble or a replication factor above 1 shows that there are several.
+func singleBroker(c *Config, ensemble string) bool {
+	replicated := !slices.Contains([]string{"1", "-1"}, c.text("default.replication.factor"))
+	return c.text("chronik.peers") != "" || len(splitList(ensemble)) < 2 && !replicated
 }
 
 func empty(_ *Config, value string) bool { return value == "" }

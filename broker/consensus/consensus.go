@@ -67,6 +67,10 @@ var ErrStopped = errors.New("the metadata group is stopped on this node")
 // ErrForgot says that the member's log is older than what it has acknowledged: it must not go on, since the others count on what it had.
 var ErrForgot = errors.New("the data directory is older than this node's last run, as after a backup or a snapshot of the volume was put back")
 
+// ErrDiverged says that the leader's log contradicts an entry that this member knows as committed. That takes a voter
+// whose disk was rolled back without any running node knowing it.
+var ErrDiverged = errors.New("the cluster has elected a leader that lacks committed metadata")
+
 // NotLeaderError says that a proposal was not made here. If Pending, it had been made before leadership was lost and may still take effect:
 // propose the same bytes to the leader, the state machine answers a repetition with the first result.
 type NotLeaderError struct {
@@ -87,6 +91,7 @@ type Status struct {
 	MemberID, Term, Vote, Commit, Applied uint64
 	Leader                                uint64 // member id, 0 if unknown
 	FirstIndex, LastIndex                 uint64 // of the log
+	LastTerm                              uint64 // of the entry at LastIndex
 	SnapshotIndex                         uint64
 	ConfState                             *raftpb.ConfState
 	Snapshots                             uint64 // taken since Start

@@ -84,7 +84,7 @@ func (n *Node) serve() {
 			n.queued = append(n.queued, p)
 			n.drain()
 		case m := <-n.messages:
-			if err := n.forgot(m); err != nil {
+			if err := errors.Join(n.forgot(m), n.diverged(m)); err != nil {
 				n.fail(err)
 				return
 			}
@@ -117,8 +117,30 @@ func (n *Node) forgot(m *raftpb.Message) error {
 	if err != nil || m.GetCommit() <= last {
 		return err
 	}
-	return fmt.Errorf("%w: the metadata log ends at index %d, and %d was acknowledged; move the directory away and start the node with an empty one: it joins anew and copies everything",
-		ErrForgot, last, m.GetCommit())
+	return fmt.Errorf("%w: the metadata log ends at index %d, and %d was acknowledged", ErrForgot, last, m.GetCommit())
+}
+
+// diverged compares the entries that a leader sends with those that are applied here. Raft itself assumes that they
+// match, and would continue with two different states.
+func (n *Node) diverged(m *raftpb.Message) error {
+	if m.GetType() != raftpb.MsgApp || m.GetTerm() < n.raw.BasicStatus().GetTerm() {
+		return nil
+	}
+	index, term := m.GetIndex(), m.GetLogTerm()
+	for _, e := range m.GetEntries() {
+		if e.GetIndex() <= n.applied {
+			index, term = e.GetIndex(), e.GetTerm()
+		}
+	}
+	if index == 0 || index > n.applied {
+		return nil
+	}
+	if own, err := n.storage.Term(index); err == nil && own != term { // an error: it is compacted
+		return fmt.Errorf("%w: entry %d has term %d here and term %d on member %x. To follow that leader, "+
+			"move %s away and start again. To keep this node's metadata, stop all nodes and run `chronik recover collect` here",
+			ErrDiverged, index, own, term, m.GetFrom(), n.o.Dir)
+	}
+	return nil
 }
 
 // tick is called once a tick.
@@ -360,6 +382,7 @@ func (n *Node) publish() {
 	}
 	s.FirstIndex, _ = n.storage.FirstIndex()
 	s.LastIndex, _ = n.storage.LastIndex()
+	s.LastTerm, _ = n.storage.Term(s.LastIndex)
 	was := n.status.Swap(s)
 	if was != nil && (was.Leader != s.Leader || was.Term != s.Term) {
 		close(*n.change.Swap(new(make(chan struct{}))))

@@ -39,6 +39,17 @@ func (m *Memory) Tell(directory [16]byte, e Extent) Extent {
 	return told
 }
 
+// Reset replaces what a directory has reported. A node that has dealt with its rollback asks for that, or it would be
+// taken for rolled back at each startup until it has reached its former extent.
+func (m *Memory) Reset(directory [16]byte, e Extent) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.known == nil {
+		m.known = map[[16]byte]Extent{}
+	}
+	m.known[directory] = e
+}
+
 // extentSize is the length of one entry: directory id, journal LSN, Raft index, the numbers little-endian.
 const extentSize = 32
 

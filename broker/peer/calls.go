@@ -70,11 +70,6 @@ func (n *Network) Join(ctx context.Context, address string, r *peerpb.JoinReques
 	return callAt(ctx, n, "join", address, peerpb.MembersClient.Join, r)
 }
 
-// BeatAt is Beat to whoever listens on an address: the asking node may know only members that have gone.
-func (n *Network) BeatAt(ctx context.Context, address string, r *peerpb.BeatRequest) (*peerpb.BeatResponse, error) {
-	return callAt(ctx, n, "beat", address, peerpb.MembersClient.Beat, r)
-}
-
 // callAt makes one call on a connection of its own.
 func callAt[R, A any](ctx context.Context, n *Network, what, address string, call func(peerpb.MembersClient, context.Context, R, ...grpc.CallOption) (*A, error), r R) (*A, error) {
 	conn, err := n.client(func() (string, uint64) { return address, 0 })

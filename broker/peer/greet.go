@@ -20,7 +20,11 @@ const (
 )
 
 // RefusedError is the answer of a node that does not talk to this one; asking again helps only if Reason says so.
-type RefusedError struct{ Address, Reason string }
+type RefusedError struct {
+	Address, Reason string
+	Node            Node   // the node that rejects, if it introduced itself
+	RunningAt       string // where that node is connected to another process with this node's member ID, if it is
+}
 
 // Error gives the reason of the other node.
 func (e *RefusedError) Error() string { return fmt.Sprintf("%s refuses: %s", e.Address, e.Reason) }
@@ -94,10 +98,15 @@ func (n *Network) greet(c net.Conn, address string, expected uint64, purpose pee
 		return Node{}, fmt.Errorf("greet %s: %w", address, err)
 	}
 	if answer.GetRefusal() != "" {
+		refusal := &RefusedError{
+			Address: address, Reason: fmt.Sprintf("%.500s", clean(answer.GetRefusal())),
+			RunningAt: fmt.Sprintf("%.255s", clean(answer.GetRunningAt())),
+		}
 		if other, err := ParseNode(answer.GetNode()); err == nil {
+			refusal.Node = other
 			n.met(other)
 		}
-		return Node{}, &RefusedError{Address: address, Reason: fmt.Sprintf("%.500s", clean(answer.GetRefusal()))}
+		return Node{}, refusal
 	}
 	other, err := ParseNode(answer.GetNode())
 	if err != nil {
@@ -145,11 +154,13 @@ func (s *Server) welcome(c net.Conn) (Node, peerpb.Purpose, error) {
 		s.refused(c.RemoteAddr(), errors.New(why))
 		return Node{}, 0, errors.Join(errors.New(why), writeGreeting(c, "", &peerpb.Welcome{Node: self.Proto(), Refusal: why}))
 	}
+	runningAt := ""
 	if gone == "" {
-		why = h.network.learn(other)
+		why, runningAt = h.network.learn(other)
 	}
 	if why != "" {
-		return Node{}, 0, errors.Join(errors.New(why), writeGreeting(c, "", &peerpb.Welcome{Refusal: why}))
+		refusal := &peerpb.Welcome{Refusal: why, RunningAt: runningAt}
+		return Node{}, 0, errors.Join(errors.New(why), writeGreeting(c, "", refusal))
 	}
 	if err := setPatience(socket(c), patience(hello.GetPurpose())); err != nil {
 		return Node{}, 0, err

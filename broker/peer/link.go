@@ -57,14 +57,15 @@ func (l *link) know(node Node) {
 }
 
 // learn takes what a node says about itself; not from a second one while the first is there.
-func (l *link) learn(node Node) (refusal string) {
+func (l *link) learn(node Node) (refusal, runningAt string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if node.Address != l.node.Address && l.connected.Load() {
-		return fmt.Sprintf("%s runs at %s: is the node at %s a copy of its data directory?", l.node, l.node.Address, node.Address)
+		return fmt.Sprintf("%s runs at %s: is the node at %s a copy of its data directory?", l.node, l.node.Address, node.Address),
+			l.node.Address
 	}
 	l.take(node)
-	return ""
+	return "", ""
 }
 
 func (l *link) take(node Node) {

@@ -84,13 +84,13 @@ func (n *Network) Know(node Node) {
 }
 
 // learn takes the address from a greeting. It returns the reason, if there is one, why the node is refused.
-func (n *Network) learn(node Node) string {
+func (n *Network) learn(node Node) (refusal, runningAt string) {
 	if node.Address == "" || node.Member == n.o.Self().Member {
-		return ""
+		return "", ""
 	}
 	l := n.link(node, maxLearned)
 	if l == nil {
-		return "this node is ending, or knows too many members already"
+		return "this node is ending, or knows too many members already", ""
 	}
 	return l.learn(node)
 }

@@ -64,6 +64,8 @@ type Identity struct {
 	MemberID    uint64   // Raft member id, random, not 0
 	Founded     bool     // the directory belongs to its cluster for good
 	Version     string   // of the program; may be empty
+	Process     string   // random for each process; empty from older versions
+	PeersDigest string   // equal on nodes with the same chronik.peers; empty from older versions
 }
 
 // String is for messages: "node 1 of cluster X (directory Y)".
@@ -90,7 +92,7 @@ func parse(r *peerpb.IdentifyResponse) (Identity, error) {
 	case !printable(id.Version):
 		return Identity{}, fmt.Errorf("version %.40q is too long or not printable", id.Version)
 	}
-	id.DirectoryID = [16]byte(directory)
+	id.DirectoryID, id.Process, id.PeersDigest = [16]byte(directory), r.GetProcess(), r.GetPeersDigest()
 	return id, nil
 }
 
@@ -186,6 +188,6 @@ func (s *Server) Identify(ctx context.Context, _ *peerpb.IdentifyRequest) (*peer
 	}
 	return &peerpb.IdentifyResponse{
 		NodeId: id.NodeID, ClusterId: id.ClusterID, DirectoryId: hex.EncodeToString(id.DirectoryID[:]), MemberId: id.MemberID,
-		Founded: id.Founded, Version: id.Version,
+		Founded: id.Founded, Version: id.Version, Process: id.Process, PeersDigest: id.PeersDigest,
 	}, nil
 }

@@ -125,6 +125,8 @@ type IdentifyResponse struct {
 	MemberId      uint64                 `protobuf:"varint,4,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`         // Raft member id; random, not 0
 	Founded       bool                   `protobuf:"varint,5,opt,name=founded,proto3" json:"founded,omitempty"`                           // the directory belongs to its cluster for good: it never founds another
 	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                            // of the program; may be empty
+	Process       string                 `protobuf:"bytes,7,opt,name=process,proto3" json:"process,omitempty"`                            // random for each process: tells a copy of a data directory from the original
+	PeersDigest   string                 `protobuf:"bytes,8,opt,name=peers_digest,json=peersDigest,proto3" json:"peers_digest,omitempty"` // equal on nodes with the same chronik.peers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,6 +199,20 @@ func (x *IdentifyResponse) GetFounded() bool {
 func (x *IdentifyResponse) GetVersion() string {
 	if x != nil {
 		return x.Version
+	}
+	return ""
+}
+
+func (x *IdentifyResponse) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *IdentifyResponse) GetPeersDigest() string {
+	if x != nil {
+		return x.PeersDigest
 	}
 	return ""
 }
@@ -419,8 +435,9 @@ func (x *Hello) GetPurpose() Purpose {
 // Welcome answers Hello.
 type Welcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`       // left out: the node is starting
-	Refusal       string                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"` // why the connection ends here; empty: it goes on
+	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                            // left out: the node is starting
+	Refusal       string                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`                      // why the connection ends here; empty: it goes on
+	RunningAt     string                 `protobuf:"bytes,3,opt,name=running_at,json=runningAt,proto3" json:"running_at,omitempty"` // with a refusal: the address at which the caller's member is connected already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +482,13 @@ func (x *Welcome) GetNode() *Node {
 func (x *Welcome) GetRefusal() string {
 	if x != nil {
 		return x.Refusal
+	}
+	return ""
+}
+
+func (x *Welcome) GetRunningAt() string {
+	if x != nil {
+		return x.RunningAt
 	}
 	return ""
 }
@@ -792,10 +816,11 @@ type BeatRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	BrokerEpoch   int64                  `protobuf:"varint,2,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
-	SyncedLsn     uint64                 `protobuf:"varint,3,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"` // the highest of its journal
-	RaftIndex     uint64                 `protobuf:"varint,4,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"` // the last of its Raft log
-	Sequence      uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"`                    // rises with each beat of one process
-	DiskFull      bool                   `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`    // its disk has no room for produce: it shall lead no partition
+	SyncedLsn     uint64                 `protobuf:"varint,3,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`       // the highest of its journal
+	RaftIndex     uint64                 `protobuf:"varint,4,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`       // the last of its Raft log
+	Sequence      uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"`                          // rises with each beat of one process
+	DiskFull      bool                   `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`          // its disk has no room for produce: it shall lead no partition
+	ResetExtent   bool                   `protobuf:"varint,7,opt,name=reset_extent,json=resetExtent,proto3" json:"reset_extent,omitempty"` // it has registered a rollback: synced_lsn and raft_index replace higher values
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -872,6 +897,13 @@ func (x *BeatRequest) GetDiskFull() bool {
 	return false
 }
 
+func (x *BeatRequest) GetResetExtent() bool {
+	if x != nil {
+		return x.ResetExtent
+	}
+	return false
+}
+
 // BeatResponse grants a lease if the answering member leads the metadata group.
 type BeatResponse struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
@@ -880,6 +912,12 @@ type BeatResponse struct {
 	HighestLsn       uint64                 `protobuf:"varint,3,opt,name=highest_lsn,json=highestLsn,proto3" json:"highest_lsn,omitempty"` // the highest synced_lsn that the asker's data directory ever told, as far as is remembered
 	HighestRaftIndex uint64                 `protobuf:"varint,4,opt,name=highest_raft_index,json=highestRaftIndex,proto3" json:"highest_raft_index,omitempty"`
 	RemovedBy        uint64                 `protobuf:"varint,5,opt,name=removed_by,json=removedBy,proto3" json:"removed_by,omitempty"` // an index of the Raft log at which the group does not have the asking member; 0: it is a member
+	Suspended        bool                   `protobuf:"varint,6,opt,name=suspended,proto3" json:"suspended,omitempty"`                  // the responding member was rolled back and does not vote
+	LastTerm         uint64                 `protobuf:"varint,7,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`    // of the last entry of its Raft log
+	LastIndex        uint64                 `protobuf:"varint,8,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	Voters           []uint64               `protobuf:"varint,9,rep,packed,name=voters,proto3" json:"voters,omitempty"`                        // member IDs in its configuration, sorted
+	TimeMs           int64                  `protobuf:"varint,10,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`                // its wall clock; 0 from older versions
+	ClockJumped      bool                   `protobuf:"varint,11,opt,name=clock_jumped,json=clockJumped,proto3" json:"clock_jumped,omitempty"` // that clock jumped while the node ran, and nothing has confirmed it since
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -947,6 +985,48 @@ func (x *BeatResponse) GetRemovedBy() uint64 {
 		return x.RemovedBy
 	}
 	return 0
+}
+
+func (x *BeatResponse) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
+	}
+	return false
+}
+
+func (x *BeatResponse) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *BeatResponse) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *BeatResponse) GetVoters() []uint64 {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *BeatResponse) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *BeatResponse) GetClockJumped() bool {
+	if x != nil {
+		return x.ClockJumped
+	}
+	return false
 }
 
 // TopicPartitions names partitions of one topic.
@@ -1315,7 +1395,7 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"peer.proto\x12\x0fchronik.peer.v1\"\x11\n" +
-	"\x0fIdentifyRequest\"\xbe\x01\n" +
+	"\x0fIdentifyRequest\"\xfb\x01\n" +
 	"\x10IdentifyResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -1323,7 +1403,9 @@ const file_peer_proto_rawDesc = "" +
 	"\fdirectory_id\x18\x03 \x01(\tR\vdirectoryId\x12\x1b\n" +
 	"\tmember_id\x18\x04 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\afounded\x18\x05 \x01(\bR\afounded\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x83\x02\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x12\x18\n" +
+	"\aprocess\x18\a \x01(\tR\aprocess\x12!\n" +
+	"\fpeers_digest\x18\b \x01(\tR\vpeersDigest\"\x83\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12!\n" +
@@ -1340,10 +1422,12 @@ const file_peer_proto_rawDesc = "" +
 	"\x05Hello\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.chronik.peer.v1.NodeR\x04from\x12\x1b\n" +
 	"\tto_member\x18\x02 \x01(\x04R\btoMember\x122\n" +
-	"\apurpose\x18\x03 \x01(\x0e2\x18.chronik.peer.v1.PurposeR\apurpose\"N\n" +
+	"\apurpose\x18\x03 \x01(\x0e2\x18.chronik.peer.v1.PurposeR\apurpose\"m\n" +
 	"\aWelcome\x12)\n" +
 	"\x04node\x18\x01 \x01(\v2\x15.chronik.peer.v1.NodeR\x04node\x12\x18\n" +
-	"\arefusal\x18\x02 \x01(\tR\arefusal\"N\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x1d\n" +
+	"\n" +
+	"running_at\x18\x03 \x01(\tR\trunningAt\"N\n" +
 	"\fSnapshotHead\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\fR\amessage\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x10\n" +
@@ -1362,7 +1446,7 @@ const file_peer_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12%\n" +
 	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\x12\x18\n" +
-	"\arefusal\x18\x04 \x01(\tR\arefusal\"\xc0\x01\n" +
+	"\arefusal\x18\x04 \x01(\tR\arefusal\"\xe3\x01\n" +
 	"\vBeatRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12!\n" +
 	"\fbroker_epoch\x18\x02 \x01(\x03R\vbrokerEpoch\x12\x1d\n" +
@@ -1371,7 +1455,8 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"raft_index\x18\x04 \x01(\x04R\traftIndex\x12\x1a\n" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x12\x1b\n" +
-	"\tdisk_full\x18\x06 \x01(\bR\bdiskFull\"\xaf\x01\n" +
+	"\tdisk_full\x18\x06 \x01(\bR\bdiskFull\x12!\n" +
+	"\freset_extent\x18\a \x01(\bR\vresetExtent\"\xdd\x02\n" +
 	"\fBeatResponse\x12\x19\n" +
 	"\blease_ms\x18\x01 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x1f\n" +
@@ -1379,7 +1464,15 @@ const file_peer_proto_rawDesc = "" +
 	"highestLsn\x12,\n" +
 	"\x12highest_raft_index\x18\x04 \x01(\x04R\x10highestRaftIndex\x12\x1d\n" +
 	"\n" +
-	"removed_by\x18\x05 \x01(\x04R\tremovedBy\"G\n" +
+	"removed_by\x18\x05 \x01(\x04R\tremovedBy\x12\x1c\n" +
+	"\tsuspended\x18\x06 \x01(\bR\tsuspended\x12\x1b\n" +
+	"\tlast_term\x18\a \x01(\x04R\blastTerm\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\b \x01(\x04R\tlastIndex\x12\x16\n" +
+	"\x06voters\x18\t \x03(\x04R\x06voters\x12\x17\n" +
+	"\atime_ms\x18\n" +
+	" \x01(\x03R\x06timeMs\x12!\n" +
+	"\fclock_jumped\x18\v \x01(\bR\vclockJumped\"G\n" +
 	"\x0fTopicPartitions\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
 	"\n" +

@@ -7,6 +7,7 @@
 package serve
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/vfs"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -55,7 +57,12 @@ the properties file, defaults. An unknown key stops the start and names the near
 			if err != nil {
 				return err
 			}
-			return hinted(runNode(a, cfg), cfg.DataDir())
+			for {
+				if err = runNode(a, cfg); !errors.Is(err, broker.ErrRestart) {
+					return hinted(err, cfg.DataDir())
+				}
+				fmt.Fprintf(a.Err, "restarting: %v\n", err)
+			}
 		},
 	}
 	o.flags(cmd)

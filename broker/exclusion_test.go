@@ -1,0 +1,171 @@
+package broker
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/broker/datadir"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metapb"
+	"chronik.dev/chronik/broker/peer"
+	"chronik.dev/chronik/broker/peerpb"
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// A copy of a running node's directory stops, and stays out when the original is down.
+func TestCopyNeverTakesOver(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	drill := reserve(t, 2)
+	drill.peers = m.peers
+	disk := drill.startFails(2, m.volumeSnapshot(2), "are copies of each other")
+
+	// This copy is from before the original moved, so only the peers know where that runs.
+	early := m.volumeSnapshot(2)
+	original := m.cut(2)
+	drill.startFails(2, disk, datadir.ExcludedFile)
+	m.at[2] = reserve(t, 2).at[2]
+	m.start(map[int32]*vfs.Mem{2: original})
+	for _, id := range []int32{1, 3} {
+		m.await("connected", func() bool { return m.nodes[id].network.Connected(m.nodes[2].Identity().MemberID) })
+	}
+	drill.startFails(2, early, m.at[2])
+	if err := m.nodes[2].Err(); err != nil {
+		t.Errorf("the original stopped: %v", err)
+	}
+}
+
+// Nodes that were told that a recovery dropped them do not form their old majority again.
+func TestDroppedNodesStayOut(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	survivor := m.nodes[3].self()
+	survivor.Recovery.Epoch = 1
+	m.cut(3)
+	disks := map[int32]*vfs.Mem{}
+	for _, id := range []int32{1, 2} {
+		m.nodes[id].outdated(survivor)
+		disks[id] = m.cut(id)
+	}
+	one, two := m.startLater(1, disks[1]), m.startLater(2, disks[2])
+	for _, err := range []error{one(), two()} {
+		if err == nil || !strings.Contains(err.Error(), "was recovered without this one") {
+			t.Errorf("a dropped node started with error %v", err)
+		}
+	}
+}
+
+// A member does not start as a single node, and the error has the setting that it needs.
+func TestMemberNeedsPeers(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	peers := m.peers
+	m.peers = ""
+	disk := m.startFails(1, m.cut(1), "chronik.peers="+m.at[2]+","+m.at[3])
+	m.peers = peers
+	m.start(map[int32]*vfs.Mem{1: disk})
+}
+
+// The volume of another cluster is rejected, whether it starts after its listed peers or before them.
+func TestVolumeOfAnotherCluster(t *testing.T) {
+	t.Parallel()
+	single := reserve(t, 3)
+	single.peers = ""
+	single.start(map[int32]*vfs.Mem{3: vfs.NewMem(9)})
+	foreign := single.cut(3)
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	m.cut(3)
+	foreign = m.startFails(3, foreign, "chronik.peers lists nodes of cluster "+m.nodes[1].ClusterID())
+
+	disks := map[int32]*vfs.Mem{1: m.cut(1), 2: m.cut(2)}
+	m.start(map[int32]*vfs.Mem{3: foreign})
+	m.start(disks) // one foreign peer does not stop them
+	m.await("the foreign node stopped", func() bool { return m.nodes[3].Err() != nil })
+}
+
+// One node that denies this member's membership changes nothing here; a majority does.
+func TestOnePeerCannotRemoveMember(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	n := m.nodes[2]
+	n.listeners.Store(nil) // as during startup
+	denial := func(id int32) probed {
+		return probed{node: peer.Node{ID: id, Member: 99}, BeatResponse: &peerpb.BeatResponse{RemovedBy: 1 << 40}}
+	}
+	if err := errors.Join(n.checkRemoved([]probed{denial(1), denial(1)}), n.suspension()); err != nil {
+		t.Errorf("after the word of one node, at two addresses: %v", err)
+	}
+	if _ = n.checkRemoved([]probed{denial(1), denial(3)}); n.suspension() == nil {
+		t.Error("the member is not suspended although both other nodes deny its membership")
+	}
+}
+
+// A single node accepts no metadata command on its peer port.
+func TestSingleNodeRejectsProposals(t *testing.T) {
+	m := reserve(t, 1)
+	m.peers = ""
+	m.start(map[int32]*vfs.Mem{1: vfs.NewMem(1)})
+	to, before := m.nodes[1].self(), m.nodes[1].Image().NextProducerID
+	network := peer.NewNetwork(peer.NetworkOptions{
+		Self: func() peer.Node { return peer.Node{ID: 2, Member: 2, ClusterID: to.ClusterID} },
+	})
+	defer network.Close()
+	network.Know(to)
+	command, err := metadata.NewProposer([16]byte{9}).Encode(time.Now().UnixMilli(), &metapb.AllocateProducerIds{Count: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, proposed := network.Propose(t.Context(), to.Member, command)
+	_, marked := network.Mark(t.Context(), to.ID, &peerpb.MarkRequest{})
+	_, streamed := network.Replicas(t.Context(), to.ID)
+	for _, err := range []error{proposed, marked, streamed} {
+		if err == nil || !strings.Contains(err.Error(), "chronik.peers") {
+			t.Errorf("error %v, want one that names chronik.peers", err)
+		}
+	}
+	if m.nodes[1].Image().NextProducerID != before {
+		t.Error("the command was applied")
+	}
+}
+
+// An empty node bootstraps no cluster on responses from an address that several nodes may share.
+func TestSharedAddress(t *testing.T) {
+	node := func(id int32, address, digest string) asked {
+		return asked{address: address, Identity: peer.Identity{NodeID: id, DirectoryID: [16]byte{byte(id)}, PeersDigest: digest}}
+	}
+	me := node(1, "n1", "same")
+	for name, c := range map[string]struct {
+		first, second []asked // nil second: as first
+		want          string
+	}{
+		"no peers":             {},
+		"one list for all":     {first: []asked{me, node(2, "n2", "same")}},
+		"a list of the others": {first: []asked{node(2, "n2", "other"), node(3, "n3", "")}},
+		"its own address":      {first: []asked{me}},
+		"only itself":          {first: []asked{node(1, "service", "same")}, want: "only this node"},
+		"only another node":    {first: []asked{node(2, "service", "same")}, want: "does not find itself"},
+		"alternating nodes": {
+			first: []asked{me, node(2, "service", "same")}, second: []asked{me, node(3, "service", "same")}, want: "changes",
+		},
+	} {
+		if c.second == nil {
+			c.second = c.first
+		}
+		if got := sharedAddress(me.Identity, "n1", c.first, c.second); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+
+	m := reserve(t, 1)
+	m.peers = strings.Replace(m.at[1], "127.0.0.1", "localhost", 1)
+	log := m.captureLog()
+	m.startLater(1, vfs.NewMem(1))
+	m.await("a warning instead of a new cluster", func() bool { return log.count("only this node responds") > 0 })
+}
