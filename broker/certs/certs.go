@@ -88,15 +88,7 @@ func identity(text []byte, s config.Store, keyPassword string) (tls.Certificate,
 	case formatDER:
 		return tls.Certificate{}, errors.New("is a certificate without its key, in DER; the file needs both, in PEM or PKCS#12: openssl x509 -inform der writes PEM")
 	case formatPKCS12:
-		key, leaf, chain, err := pkcs12.DecodeChain(text, s.Password)
-		if err != nil {
-			return tls.Certificate{}, pkcs12Error(err)
-		}
-		pair := tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: [][]byte{leaf.Raw}}
-		for _, c := range chain {
-			pair.Certificate = append(pair.Certificate, c.Raw)
-		}
-		return pair, nil
+		return pkcs12Identity(text, s.Password)
 	case formatJKS:
 		return jksIdentity(text, s.Password, keyPassword)
 	}
@@ -108,14 +100,7 @@ func authorities(text []byte, s config.Store) ([]*x509.Certificate, error) {
 	case formatDER:
 		return x509.ParseCertificates(text)
 	case formatPKCS12:
-		all, err := pkcs12.DecodeTrustStore(text, s.Password)
-		if err == nil {
-			return all, nil
-		}
-		if _, leaf, chain, bad := pkcs12.DecodeChain(text, s.Password); bad == nil { // a key store: its own chain is trusted
-			return append(chain, leaf), nil
-		}
-		return nil, pkcs12Error(err)
+		return pkcs12Authorities(text, s.Password)
 	case formatJKS:
 		return jksAuthorities(text, s.Password)
 	}
@@ -270,8 +255,12 @@ func jksAuthorities(text []byte, password string) ([]*x509.Certificate, error) {
 	var all []*x509.Certificate
 	for _, alias := range ks.Aliases() {
 		entry, err := ks.GetTrustedCertificateEntry(alias)
-		if err != nil {
-			continue // a key
+		if err != nil { // a key: Java trusts its own certificate, and not the rest of its chain
+			chain, err := ks.GetPrivateKeyEntryCertificateChain(alias)
+			if err != nil || len(chain) == 0 {
+				continue
+			}
+			entry.Certificate = chain[0]
 		}
 		c, err := x509.ParseCertificate(entry.Certificate.Content)
 		if err != nil {
