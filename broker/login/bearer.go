@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,14 +71,18 @@ func (k *keySet) user(token string, now time.Time) (*User, error) {
 	if err != nil {
 		return nil, errors.New("it is no signed token (JWT)")
 	}
-	key, err := k.find(signed.Headers[0].KeyID, now)
+	keys, err := k.find(signed.Headers[0], now)
 	if err != nil {
 		return nil, err
 	}
 	var claims jwt.Claims
 	others := map[string]any{}
-	if err := signed.Claims(key, &claims, &others); err != nil {
+	if !slices.ContainsFunc(keys, func(key any) bool { return signed.Claims(key, &claims, &others) == nil }) {
 		return nil, errors.New("its signature is wrong")
+	}
+	if len(k.cfg.Audience) == 0 && len(claims.Audience) > 0 { // RFC 7519, section 4.1.3
+		return nil, fmt.Errorf("it is for the audience %q, and sasl.oauthbearer.expected.audience is not set",
+			claims.Audience)
 	}
 	if err := claims.ValidateWithLeeway(jwt.Expected{Issuer: k.cfg.Issuer, AnyAudience: k.cfg.Audience, Time: now}, k.cfg.Skew); err != nil {
 		return nil, fmt.Errorf("%w (issuer %q, audience %q)", err, claims.Issuer, claims.Audience)

@@ -2,7 +2,6 @@ package login
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -33,7 +32,7 @@ type keySet struct {
 	logger *slog.Logger
 
 	mu     sync.Mutex
-	keys   jose.JSONWebKeySet
+	keys   []jose.JSONWebKey
 	read   time.Time     // when they were read
 	asked  time.Time     // when they were last asked for
 	asking chan struct{} // closed when that is answered; nil: it is
@@ -43,6 +42,10 @@ type keySet struct {
 
 func newKeySet(cfg config.OAuth, logger *slog.Logger) *keySet {
 	k := &keySet{cfg: cfg, logger: logger}
+	if len(cfg.Audience) == 0 {
+		logger.Warn("sasl.oauthbearer.expected.audience is not set, so tokens that name an audience (aud) are rejected",
+			"next", "set it to the audience of this cluster's tokens")
+	}
 	if strings.HasPrefix(cfg.KeysURL, "file:") { // a server may take its time, and has it until somebody logs in
 		if _, err := k.fetch(); err != nil {
 			k.complain(err)
@@ -55,12 +58,12 @@ func (k *keySet) complain(err error) {
 	k.logger.Warn("the keys that sign tokens cannot be read", "url", k.cfg.KeysURL, "error", err, "next", "mend what is there; it is read again when somebody logs in with a token")
 }
 
-// find returns the key with an id; a token without one must be signed by the only key. Old keys stay in use while the issuer does not answer, and only who shows a key that is not
-// known waits for it then.
-func (k *keySet) find(id string, now time.Time) (any, error) {
+// find returns the keys that may have signed a token with this header. Old keys stay in use while the issuer does not
+// respond, and only a client whose token matches none of them waits for it then.
+func (k *keySet) find(header jose.Header, now time.Time) ([]any, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	key, old := k.known(id), now.Sub(k.read) >= k.cfg.Refresh
+	key, old := matching(k.keys, header), now.Sub(k.read) >= k.cfg.Refresh
 	if (old || key == nil) && k.asking == nil && now.Sub(k.asked) >= askAgain {
 		k.asked, k.asking = now, make(chan struct{})
 		go k.ask(k.asking)
@@ -69,7 +72,7 @@ func (k *keySet) find(id string, now time.Time) (any, error) {
 		k.mu.Unlock()
 		<-answered
 		k.mu.Lock()
-		key = k.known(id)
+		key = matching(k.keys, header)
 	}
 	switch {
 	case key != nil:
@@ -94,18 +97,8 @@ func (k *keySet) ask(answered chan struct{}) {
 	close(answered)
 }
 
-func (k *keySet) known(id string) any {
-	if id == "" && len(k.keys.Keys) == 1 {
-		return k.keys.Keys[0].Key
-	}
-	if found := k.keys.Key(id); id != "" && len(found) > 0 {
-		return found[0].Key
-	}
-	return nil
-}
-
 // fetch reads the set from its file or its server.
-func (k *keySet) fetch() (keys jose.JSONWebKeySet, err error) {
+func (k *keySet) fetch() (keys []jose.JSONWebKey, err error) {
 	u, err := url.Parse(k.cfg.KeysURL)
 	if err != nil {
 		return keys, err
@@ -122,18 +115,7 @@ func (k *keySet) fetch() (keys jose.JSONWebKeySet, err error) {
 	if text, err = textfile.DecodeAll(text); err != nil {
 		return keys, err
 	}
-	if err := json.Unmarshal(text, &keys); err != nil {
-		return keys, fmt.Errorf("what is there is no set of keys (JWKS): %w", err)
-	}
-	if len(keys.Keys) == 0 {
-		return keys, errors.New("the set of keys is empty")
-	}
-	for i := range keys.Keys {
-		if !keys.Keys[i].IsPublic() {
-			return jose.JSONWebKeySet{}, errors.New("the set has a private or shared key: whoever reads it could sign tokens")
-		}
-	}
-	return keys, nil
+	return parseSigningKeys(text)
 }
 
 func download(from string) ([]byte, error) {

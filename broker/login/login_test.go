@@ -180,18 +180,18 @@ func TestSlowIssuer(t *testing.T) {
 	}))
 	defer issuer.Close()
 	k := newKeySet(config.OAuth{KeysURL: issuer.URL, Refresh: time.Hour}, slog.New(slog.DiscardHandler))
-	if key, err := k.find("k1", time.Now()); key == nil {
+	if key, err := k.find(jose.Header{KeyID: "k1"}, time.Now()); key == nil {
 		t.Fatal(err)
 	}
 	later, done := time.Now().Add(time.Minute), make(chan error)
 	go func() {
-		_, err := k.find("other", later)
+		_, err := k.find(jose.Header{KeyID: "other"}, later)
 		done <- err
 	}()
 	for len(asked) < 2 {
 		time.Sleep(time.Millisecond)
 	}
-	key, err := k.find("k1", later)
+	key, err := k.find(jose.Header{KeyID: "k1"}, later)
 	k.mu.Lock()
 	waited := k.asking == nil
 	k.mu.Unlock()
