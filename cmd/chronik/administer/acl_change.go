@@ -117,7 +117,8 @@ func (s *session) outweighed(w io.Writer, made []acl.Binding) {
 	winning := slices.DeleteFunc(all, func(d acl.Binding) bool {
 		return d.Permission != acl.Deny || !slices.ContainsFunc(made, func(b acl.Binding) bool {
 			wanted := acltext.Selection{Principal: b.Principal, Operations: []acl.Operation{b.Operation}, Resources: []acltext.Resource{{Kind: b.Resource, Pattern: b.Pattern, Name: b.Name}}}
-			return wanted.Matches(d, false) && (d.Host == acl.Wildcard || b.Host == acl.Wildcard || d.Host == b.Host)
+			sameHost := acltext.JavaHost(d.Host) == acltext.JavaHost(b.Host)
+			return wanted.Matches(d, false) && (d.Host == acl.Wildcard || b.Host == acl.Wildcard || sameHost)
 		})
 	})
 	for _, line := range acltext.Sentences(winning) {
@@ -162,7 +163,9 @@ func (o *aclChange) remove(a *output.App, cmd *cobra.Command, args []string) err
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(selected(all, &wanted, true), func(b acl.Binding) bool { return o.host != "" && b.Host != o.host })
+	all = slices.DeleteFunc(selected(all, &wanted, true), func(b acl.Binding) bool {
+		return o.host != "" && acltext.JavaHost(b.Host) != acltext.JavaHost(o.host)
+	})
 	if len(all) == 0 {
 		return output.Errorf(output.ExitNotFound, "no rule was made with these arguments; 'chronik acl list' shows those that there are")
 	}

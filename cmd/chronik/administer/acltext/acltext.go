@@ -216,6 +216,7 @@ func (s *Selection) Bindings(roles Roles, permission acl.Permission, host string
 	if _, err := netip.ParseAddr(host); err != nil && host != acl.Wildcard {
 		return nil, fmt.Errorf("host %q is no IP address; rules know neither names nor networks", host)
 	}
+	host = JavaHost(host)
 	for _, r := range s.Resources {
 		operations := slices.Concat(roles.needs(r.Kind), s.Operations)
 		if len(operations) == 0 {
