@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +19,7 @@ type Server struct {
 	cfg    config.TLS
 	logger *slog.Logger
 	rules  []rule
+	limits config.Handshake
 	now    func() time.Time
 
 	mu     sync.Mutex
@@ -36,6 +36,13 @@ func New(cfg *config.TLS, logger *slog.Logger) (*Server, error) {
 	var err error
 	if s.rules, err = parseRules(cfg.PrincipalRules); err != nil {
 		return nil, err
+	}
+	if s.limits, err = cfg.Handshake(); err != nil {
+		return nil, err
+	}
+	if len(s.limits.Unused) > 0 {
+		logger.Warn("a listener does not offer some of its configured TLS protocols and cipher suites",
+			"unused", s.limits.Unused, "highest_version", tls.VersionName(s.limits.MaxVersion))
 	}
 	return s, s.read()
 }
@@ -97,14 +104,9 @@ func (s *Server) read() error {
 		return wrong(s.cfg.Key, err)
 	}
 	use := &tls.Config{
-		Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS13, CipherSuites: s.suites(),
+		Certificates: []tls.Certificate{pair},
+		MinVersion:   s.limits.MinVersion, MaxVersion: s.limits.MaxVersion, CipherSuites: s.limits.CipherSuites,
 		DynamicRecordSizingDisabled: true, // for first bytes on a slow line; answers are large
-	}
-	if !slices.Contains(s.cfg.Protocols, "TLSv1.2") {
-		use.MinVersion = tls.VersionTLS13
-	}
-	if !slices.Contains(s.cfg.Protocols, "TLSv1.3") {
-		use.MaxVersion = tls.VersionTLS12
 	}
 	if trusted != nil {
 		if use.ClientCAs, err = Authorities(s.cfg.Trust); err != nil {
@@ -141,14 +143,4 @@ func (s *Server) timely(c *x509.Certificate) error {
 		return fmt.Errorf("the certificate is valid only from %s on, and now is %s; is the clock right?", c.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return nil
-}
-
-// suites returns the numbers of the cipher suites that were chosen; nil for Go's choice.
-func (s *Server) suites() (ids []uint16) {
-	for _, suite := range tls.CipherSuites() {
-		if slices.Contains(s.cfg.CipherSuites, suite.Name) {
-			ids = append(ids, suite.ID)
-		}
-	}
-	return ids
 }

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"crypto/tls"
 	"fmt"
 	"net/url"
 	"slices"
@@ -241,18 +240,6 @@ func (c *Config) AuditFile() (path string, given bool) {
 
 // AuditMaxBytes is the value of chronik.audit.max.bytes.
 func (c *Config) AuditMaxBytes() int64 { return c.number("chronik.audit.max.bytes") }
-
-func cipherSuites(k *Key) {
-	k.Valid = "IANA names"
-	k.check = func(text string) error {
-		for _, name := range splitList(text) {
-			if !slices.ContainsFunc(tls.CipherSuites(), func(s *tls.CipherSuite) bool { return s.Name == name }) {
-				return fmt.Errorf("%s is unknown or weak; leave the key out for a good choice", name)
-			}
-		}
-		return nil
-	}
-}
 
 // authorizers are Kafka's own, of releases with and without ZooKeeper.
 var authorizers = []string{"org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"}

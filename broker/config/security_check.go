@@ -22,6 +22,7 @@ func (c *Config) validateSecurity() []error {
 	if t := c.AdminTLS(); t != nil {
 		errs = append(errs, t.check(AdminListener))
 	}
+	errs = append(errs, c.validateProtections()...)
 	if c.Authorizes() {
 		for _, user := range c.SuperUsers() {
 			if kind, name, ok := strings.Cut(user, ":"); !ok || kind == "" || name == "" {
@@ -44,6 +45,9 @@ func (t *TLS) check(listener string) error {
 		return refuse("ssl.keystore.key", "is missing: ssl.keystore.certificate.chain has no use without the key")
 	case t.ClientAuth != "none" && t.Trust.Empty():
 		return refuse("ssl.truststore.location", "is missing: ssl.client.auth="+t.ClientAuth+" needs the CAs whose clients are trusted")
+	}
+	if _, err := t.Handshake(); err != nil {
+		return &Error{Key: "listeners", Value: listener, Message: err.Error()}
 	}
 	return nil
 }

@@ -20,8 +20,11 @@ var securitySchema = []*Key{
 	key("ssl.truststore.type", String, "JKS", "Kind of that file; its content decides.", oneOf("JKS", "PKCS12", "PEM"), scoped, mild),
 	key("ssl.truststore.certificates", Password, "", "The CAs themselves, in PEM, instead of a file.", noDefault, scoped),
 	key("ssl.client.auth", String, "none", "Whether clients show a certificate. With SASL, the login says who a client is, and only listener.name.NAME.ssl.client.auth asks for a certificate, too.", oneOf("none", "requested", "required"), scoped),
-	key("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", "Versions of TLS that clients may speak.", someOf("TLSv1.2", "TLSv1.3"), scoped, mild),
-	key("ssl.cipher.suites", List, "", "Cipher suites of TLS 1.2, by their IANA names; empty means Go's choice, which leaves out the weak ones.", cipherSuites, scoped, mild),
+	key("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3",
+		"Versions of TLS that clients may speak; older ones in the list are not offered.", tlsProtocols, scoped),
+	key("ssl.cipher.suites", List, "",
+		"Cipher suites by their IANA names; empty means Go's defaults. Weak and unsupported ones are not offered, "+
+			"and TLS 1.3 only if all three of its suites are listed.", cipherSuites, scoped),
 	key("ssl.principal.mapping.rules", String, "DEFAULT", "How the subject of a client's certificate becomes the name of a user: RULE:pattern/replacement/[LU], comma separated, or DEFAULT, the whole subject.", scoped),
 
 	// SASL
@@ -33,7 +36,9 @@ var securitySchema = []*Key{
 	key("connection.failed.authentication.delay.ms", Int, "100", "How long the answer to a failed login waits. It doubles with each further failure from the same address.", atLeast(0)),
 	key("sasl.oauthbearer.jwks.endpoint.url", String, "", "Where the keys are that sign tokens (JWKS): an https, http or file URL.", noDefault, jwksURL, perMechanism),
 	key("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "3600000", "How often they are read again. A key that is not known is looked up at once.", atLeast(1), perMechanism),
-	key("sasl.oauthbearer.expected.audience", List, "", "A token must be for one of these (aud); empty means any.", perMechanism),
+	key("sasl.oauthbearer.expected.audience", List, "",
+		"A token must be for one of these (aud). If the list is empty, a token that names an audience is rejected.",
+		perMechanism),
 	key("sasl.oauthbearer.expected.issuer", String, "", "A token must be from this issuer (iss); unset means any.", noDefault, perMechanism),
 	key("sasl.oauthbearer.scope.claim.name", String, "scope", "Claim that holds the scopes of a token.", perMechanism),
 	key("sasl.oauthbearer.sub.claim.name", String, "sub", "Claim that holds the name of the user.", perMechanism),

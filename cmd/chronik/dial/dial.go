@@ -109,18 +109,11 @@ func (d *Dialer) mechanism() sasl.Mechanism {
 
 // secure prepares TLS.
 func (d *Dialer) secure(t *config.TLS, ask func(string) (string, error)) error {
-	d.tls = &tls.Config{MinVersion: tls.VersionTLS12}
-	if len(t.Protocols) == 1 {
-		version := map[string]uint16{"TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13}[t.Protocols[0]]
-		d.tls.MinVersion, d.tls.MaxVersion = max(version, tls.VersionTLS12), version
+	limits, err := t.Handshake()
+	if err != nil {
+		return err
 	}
-	for _, s := range tls.CipherSuites() {
-		for _, name := range t.CipherSuites {
-			if s.Name == name {
-				d.tls.CipherSuites = append(d.tls.CipherSuites, s.ID)
-			}
-		}
-	}
+	d.tls = &tls.Config{MinVersion: limits.MinVersion, MaxVersion: limits.MaxVersion, CipherSuites: limits.CipherSuites}
 	if !t.Trust.Empty() {
 		err := opened(&t.Trust, "ssl.truststore", ask, func() (err error) {
 			d.tls.RootCAs, err = certs.Authorities(t.Trust)

@@ -1,0 +1,58 @@
+package config
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// interBrokerKeys name the listeners on which Apache Kafka's nodes talk to each other.
+var interBrokerKeys = []string{"inter.broker.listener.name", "controller.listener.names", "control.plane.listener.name"}
+
+// securityPlugins are Apache Kafka's keys that replace code which decides who may connect, each with the values that
+// select the behaviour of this node. A listener or a SASL mechanism may have its own value of them.
+var securityPlugins = map[string][]string{
+	"principal.builder.class":     {"org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"},
+	"ssl.engine.factory.class":    {"org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"},
+	"ssl.trustmanager.algorithm":  {"PKIX", "SunX509"},
+	"ssl.provider":                {"SunJSSE"},
+	"security.providers":          nil,
+	"client.quota.callback.class": nil,
+	"sasl.oauthbearer.jwt.validator.class": {
+		"org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+		"org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+	},
+}
+
+// validateProtections refuses keys of Apache Kafka that ask for a protection which this node would not apply.
+func (c *Config) validateProtections() (errs []error) {
+	for _, key := range slices.Sorted(maps.Keys(c.foreign)) {
+		s := c.foreign[key]
+		if why := c.unappliedProtection(key, s.text); why != "" && s.text != "" {
+			errs = append(errs, &Error{Key: key, Value: s.text, Where: s.where, Message: why})
+		}
+	}
+	return errs
+}
+
+// unappliedProtection says why a key that has no meaning here cannot be ignored; it is empty if the key can.
+func (c *Config) unappliedProtection(key, value string) string {
+	if slices.Contains(interBrokerKeys, key) && len(c.Peers()) > 0 && c.text("chronik.peer.tls.cert") == "" {
+		for _, name := range splitList(value) {
+			if protocol := c.protocols()[strings.ToUpper(name)]; protocol != "" && protocol != "PLAINTEXT" {
+				return "that listener uses " + protocol + ", but nodes talk on chronik.peer.listener, which would be " +
+					"unencrypted and unauthenticated; set chronik.peer.tls.cert, .key and .ca, or remove this key"
+			}
+		}
+	}
+	denies := func(override string) bool { return strings.HasSuffix(override, ":0") }
+	if key == "max.connections.per.ip.overrides" && slices.ContainsFunc(splitList(value), denies) {
+		return "a host with the limit 0 could still connect; deny it with an ACL or a firewall, and remove it here"
+	}
+	for plugin, builtIn := range securityPlugins {
+		if (key == plugin || strings.HasSuffix(key, "."+plugin)) && !slices.Contains(builtIn, value) {
+			return "there are no plug-ins, so its checks would not be applied; remove the key if that is acceptable"
+		}
+	}
+	return ""
+}
