@@ -42,7 +42,7 @@ import (
 	"chronik.dev/chronik/broker/words"
 )
 
-// Options say what to run. All fields are required, except Progress.
+// Options say what to run. All fields are required, except Progress and Now.
 type Options struct {
 	DataDir string
 	Config  *config.Config
@@ -57,6 +57,8 @@ type Options struct {
 	OpenFiles int
 	// Progress is told how far boot recovery is, often.
 	Progress func(recovery.Progress)
+	// Now is the wall clock; nil is time.Now.
+	Now func() time.Time
 }
 
 // Broker is one running node.
@@ -116,7 +118,8 @@ type Broker struct {
 	again      atomic.Bool              // the reconciler could not do something
 	epochEnded chan struct{}            // holds a value while a partition may want a higher leader epoch
 
-	clock            *partition.Clock
+	wallClock        func() time.Time
+	clock            clockWatch
 	recoverySeconds  float64
 	progress         func(recovery.Progress)
 	liveAtCheckpoint atomic.Int64
@@ -165,6 +168,9 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	b.cfg.Store(o.Config)
 	b.round.Store(&round{next: make(chan struct{})})
 	b.progress = o.Progress
+	if b.wallClock = o.Now; o.Now == nil {
+		b.wallClock = time.Now
+	}
 	_, _ = rand.Read(b.process[:]) // never fails, see crypto/rand
 	b.proposer, b.proposing = metadata.NewProposer(b.process), make(chan struct{}, 1)
 	dir, err := datadir.Open(o.FS, o.DataDir, datadir.Options{NodeID: o.Config.NodeID()})

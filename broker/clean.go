@@ -16,7 +16,9 @@ func (b *Broker) cleaning() {
 			return
 		case <-time.After(time.Duration(b.Config().CleanerBackoffMs()) * time.Millisecond):
 		}
-		b.compact(time.Now().UnixMilli(), told)
+		if now := b.now(); b.clockTrusted() { // tombstones and min.compaction.lag.ms depend on the clock
+			b.compact(now.UnixMilli(), told)
+		}
 	}
 }
 

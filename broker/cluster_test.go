@@ -29,6 +29,9 @@ type members struct {
 	at    map[int32]string
 	nodes map[int32]*member
 	log   slog.Handler // nil discards
+
+	settings []string                   // further KEY=VALUE pairs for all nodes
+	clocks   map[int32]func() time.Time // nil entries are time.Now
 }
 
 type member struct {
@@ -87,7 +90,7 @@ func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 	n := &member{disk: disk, port: peer.New()}
 	go func() { _ = n.port.Serve(l) }()
 	cfg := config.New()
-	for _, p := range []string{fmt.Sprintf("node.id=%d", id), "chronik.peers=" + m.peers, "min.insync.replicas=2"} {
+	for _, p := range append([]string{fmt.Sprintf("node.id=%d", id), "chronik.peers=" + m.peers, "min.insync.replicas=2"}, m.settings...) {
 		if err := cfg.SetPair(p, config.Flag, "test"); err != nil {
 			return n, err
 		}
@@ -96,6 +99,7 @@ func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 	defer cancel()
 	n.Broker, err = Open(ctx, Options{
 		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(cmp.Or(m.log, slog.DiscardHandler)), Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id],
+		Now: m.clocks[id],
 	})
 	if err != nil {
 		return n, err

@@ -47,7 +47,7 @@ func (b *Broker) tellExtent() {
 	}
 }
 
-// tellOthers reports this node's extent, and whether its disk is full, to every verified member.
+// tellOthers reports this node's extent, and whether its disk is full, to every verified member, and reads their clocks.
 func (b *Broker) tellOthers() {
 	ctx, cancel := context.WithTimeout(b.draining, askTime)
 	defer cancel()
@@ -59,7 +59,12 @@ func (b *Broker) tellOthers() {
 	var wait sync.WaitGroup
 	for _, other := range b.Image().Brokers {
 		if other.NodeID != b.nodeID && b.isVerified(other.Member) {
-			wait.Go(func() { _, _ = b.network.Beat(ctx, other.Member, r) }) // the next round repeats it
+			wait.Go(func() {
+				sent := time.Now()
+				if response, err := b.network.Beat(ctx, other.Member, r); err == nil { // the next round repeats it
+					b.observeClock(other.NodeID, sent, response)
+				}
+			})
 		}
 	}
 	wait.Wait()

@@ -108,7 +108,9 @@ func (b *Broker) beaten(ctx context.Context, from peer.Node, r *peerpb.BeatReque
 	answer := &peerpb.BeatResponse{
 		Leader: group.Leader, HighestLsn: told.JournalLSN, HighestRaftIndex: told.RaftIndex,
 		LastTerm: group.LastTerm, LastIndex: group.LastIndex, Voters: votersOf(group.ConfState),
+		TimeMs: b.wallClock().UnixMilli(),
 	}
+	answer.ClockJumped = b.clock.Jumped(answer.TimeMs, time.Now())
 	if b.suspension() != nil {
 		answer.Suspended, answer.Leader = true, 0
 		return answer, nil

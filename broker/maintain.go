@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"time"
 
@@ -51,6 +50,7 @@ func (b *Broker) watch() {
 			b.fail(b.raftFailure())
 		case <-b.quit:
 		case <-ticker.C:
+			b.clockTrusted() // keeps the status current
 			wal := b.dir.Path(datadir.WalDir)
 			if _, err := b.fs.Stat(wal); !errors.Is(err, fs.ErrNotExist) {
 				continue
@@ -132,18 +132,13 @@ func (b *Broker) maintenance() {
 			return
 		case <-time.After(time.Duration(b.Config().RetentionCheckIntervalMs()) * time.Millisecond):
 		}
-		b.clean(time.Now().UnixMilli())
+		b.clean(b.now().UnixMilli())
 	}
 }
 
 // clean is one round of maintenance at a time in milliseconds.
 func (b *Broker) clean(now int64) {
-	byTime, jump := b.clock.Look(now, time.Now())
-	if jump != 0 {
-		b.incident(partition.Incident{
-			Class: "clock-jump", Message: fmt.Sprintf("the clock jumped by %v; retention by time pauses for a day", jump), Next: "date; timedatectl status",
-		})
-	}
+	byTime := b.clockTrusted()
 	if b.again.Swap(false) {
 		ctx, cancel := context.WithTimeout(context.Background(), againWait)
 		if err := b.reconcileAgain(ctx); err != nil {
@@ -152,7 +147,9 @@ func (b *Broker) clean(now int64) {
 		cancel()
 	}
 	for _, l := range b.allLogs() {
-		l.Roll(now)
+		if byTime {
+			l.Roll(now) // also expires producer state
+		}
 		l.Retain(now, byTime)
 	}
 	if byTime {

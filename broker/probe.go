@@ -153,9 +153,10 @@ func (b *Broker) probeAll(ctx context.Context, addresses []string) []probed {
 	var wait sync.WaitGroup
 	for i, address := range addresses {
 		wait.Go(func() {
-			r := probed{address: address}
+			r, sent := probed{address: address}, time.Now()
 			r.node, r.BeatResponse, r.err = b.network.Probe(ctx, address, &peerpb.BeatRequest{NodeId: b.nodeID})
 			if r.err == nil {
+				b.observeClock(r.node.ID, sent, r.BeatResponse)
 				b.verify(r)
 			}
 			results[i] = r

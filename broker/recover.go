@@ -20,7 +20,7 @@ import (
 func (b *Broker) openLogs(founding bool) error {
 	cfg := b.static
 	b.env = &partition.Env{
-		FS: vfs.NewHandles(b.fs, b.openFiles), Pool: partition.NewPool(cfg.TailMemoryBytes()), Now: func() int64 { return time.Now().UnixMilli() },
+		FS: vfs.NewHandles(b.fs, b.openFiles), Pool: partition.NewPool(cfg.TailMemoryBytes()), Now: func() int64 { return b.now().UnixMilli() },
 		Logger: b.logger, Incident: b.incident, Damaged: b.damagedLog, Others: &b.extents,
 	}
 	b.env.Placer = partition.NewPlacer(partition.PlacerOptions{
@@ -41,7 +41,8 @@ func (b *Broker) openLogs(founding bool) error {
 	if err != nil {
 		return err
 	}
-	b.journal, b.checkpointer, b.clock = result.Log, result.Checkpointer, partition.NewClock(result.LastTime)
+	b.journal, b.checkpointer = result.Log, result.Checkpointer
+	b.restoreClock(result.LastTime)
 	b.compareJournal()
 	b.liveAtCheckpoint.Store(b.journal.LiveBytes())
 	if !founding {
@@ -62,6 +63,7 @@ func (b *Broker) openLogs(founding bool) error {
 	b.warnStopped(result.Stopped)
 	b.groups = coordinator.New(coordinator.Options{
 		Store: internalStore{b, OffsetsTopic}, Config: b.Config, Logger: b.logger, Leads: b.coordinates(OffsetsTopic),
+		Now: b.now, MayExpire: b.clockTrusted,
 		Topic: func(name string) (id [16]byte, partitions int32, ok bool) {
 			if t := b.Image().Topics[name]; t != nil {
 				return t.ID, int32(len(t.Partitions)), true
@@ -81,7 +83,7 @@ func (b *Broker) openLogs(founding bool) error {
 	})
 	b.transactions = coordinator.NewTransactions(coordinator.TransactionOptions{
 		Store: internalStore{b, TransactionTopic}, Config: b.Config, Logger: b.logger, Leads: b.coordinates(TransactionTopic), NewID: b.NextProducerID,
-		Mark: b.markTransaction, Orders: b.holdsAlone,
+		Mark: b.markTransaction, Orders: b.holdsAlone, Now: b.now, MayExpire: b.clockTrusted,
 	})
 	return nil
 }

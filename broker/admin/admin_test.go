@@ -48,6 +48,7 @@ func (f *fake) Snapshot() Snapshot {
 		NodeID: 7, ClusterID: "c", Directory: "d", StartedAt: 1000, RecoverySeconds: 0.25,
 		Requests: []Request{{API: "Fetch"}, {API: "Produce", Count: 42, Latency: latency}}, Traffic: f.traffic,
 		RefusedBatches: map[string]int64{"KAFKA_STORAGE_ERROR": 3}, RefusedLogins: 4, Throttled: map[string]Throttled{"producer_byte_rate": {2, 1.5}}, DiskFull: true,
+		ClockPause: "the clock jumped by 48h0m0s",
 		Journal:    Journal{Syncs: 6, SyncLatency: latency, QueueLatency: latency},
 		Checkpoint: Checkpoint{Millis: time.Now().UnixMilli(), Total: 2},
 		Raft:       Raft{State: "leader", Term: 3}, Incidents: map[string]int{"undecided": 1},
@@ -180,6 +181,7 @@ func TestMetrics(t *testing.T) {
 		`chronik_raft_is_leader 1`,
 		`chronik_incidents_total{class="undecided"} 1`,
 		`chronik_recovery_duration_seconds 0.25`,
+		`chronik_clock_paused 1`,
 		`chronik_disk_full 1`, `chronik_kafka_logins_refused_total 4`, `chronik_kafka_throttled_total{quota="producer_byte_rate"} 2`,
 		`chronik_kafka_throttled_seconds_total{quota="producer_byte_rate"} 1.5`, `chronik_refused_batches_total{error="KAFKA_STORAGE_ERROR"} 3`,
 	} {

@@ -68,6 +68,7 @@ var (
 	descTailLimit       = desc("tail_memory_limit_bytes", "Limit of tail_memory_bytes.")
 	descDiskFree        = desc("disk_free_bytes", "Bytes free on the file system of the data directory.")
 	descDiskTotal       = desc("disk_size_bytes", "Size of the file system of the data directory.")
+	descClockPaused     = desc("clock_paused", "1 while deletion by time is paused because the clock is not trusted.")
 	descDiskFull        = desc("disk_full", "1 while no records are taken for want of room.")
 
 	descPartitions = desc("partitions", "Partitions on this node, by state (online, stopped).", "state")
@@ -125,6 +126,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	m.gauge(descDiskFree, float64(s.DiskFree))
 	m.gauge(descDiskTotal, float64(s.DiskTotal))
 	m.gauge(descDiskFull, truth(s.DiskFull))
+	m.gauge(descClockPaused, truth(s.ClockPause != ""))
 	m.gauge(descTxnsOpen, float64(s.Transactions.Open))
 	m.gauge(descTxnOldest, s.Transactions.Oldest)
 	if groups, err := n.Groups(); err == nil {

@@ -165,6 +165,9 @@ func judge(o *Overview, groups []GroupRow, newest *Sample, command string) []Rem
 		if open := time.Duration(n.Transactions.Oldest * float64(time.Second)); open >= longOpen {
 			say(Warn, "chronik txn list", "A transaction has been open for %s, and consumers of committed records wait behind it.", spoken(open))
 		}
+		if n.ClockPause != "" {
+			say(Warn, "timedatectl status", "Deletion by time is paused: %s; %s.", n.ClockPause, n.ClockNext)
+		}
 		for _, class := range slices.Sorted(maps.Keys(n.Incidents)) {
 			count := n.Incidents[class]
 			if class != "partition-stopped" || o.Partitions.Stopped == 0 {

@@ -39,9 +39,12 @@ type Snapshot struct {
 
 	Transactions Transactions `json:"transactions"` // that this node coordinates
 
-	Raft      Raft           `json:"raft"`
-	Cluster   *Cluster       `json:"cluster,omitempty"` // nil on a node that is alone
-	Incidents map[string]int `json:"incidents"`         // of the ledger since start, by class
+	Raft       Raft     `json:"raft"`
+	Cluster    *Cluster `json:"cluster,omitempty"`     // nil on a node that is alone
+	ClockPause string   `json:"clock_pause,omitempty"` // why deletion by time is paused
+	ClockNext  string   `json:"clock_next,omitempty"`  // what ends the pause
+
+	Incidents map[string]int `json:"incidents"` // of the ledger since start, by class
 }
 
 // Transactions are those that are open, or decided and not marked everywhere.

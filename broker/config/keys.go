@@ -130,6 +130,8 @@ var brokerSchema = []*Key{
 	key("chronik.tail.memory.bytes", Long, "67108864", "Memory for records not yet in partition files, of all partitions together.", atLeast(mib)),
 	key("chronik.local.copies", String, "auto", "Copies of large batches that a node writes, until its next checkpoint: 2 = journal and partition file, 1 = partition file only, which halves what the disk has to "+
 		"take; auto = 1 for topics whose replicas are copies too, else 2.", oneOf("auto", "1", "2")),
+	key("chronik.clock.confirmed", String, "", "The current time, as an operator confirms it. A node whose clock is "+
+		"within 10 minutes of it ends its pause of deletion by time.", timestamp, dynamic),
 	key("chronik.disk.reserve.bytes", Long, "67108864", "Bytes of the disk, a sixteenth of it at most, that produce leaves free for recovery and administration.", atLeast(0)),
 	key("chronik.log.direct.io", Boolean, "true", "On ext4 and XFS, large batches that are written once go past the page cache, unless their partition's files were read in the last minute."),
 	key("chronik.journal.direct.io", Boolean, "true", "Write the journal past the page cache where the file system can."),

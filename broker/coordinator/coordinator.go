@@ -60,6 +60,9 @@ type Options struct {
 	Own     func(group string) map[string]string // what was set for one group alone; nil = nothing
 	Now     func() time.Time                     // nil = time.Now
 	Logger  *slog.Logger                         // nil = none
+
+	// MayExpire reports whether the clock can be trusted to expire offsets; nil = always.
+	MayExpire func() bool
 }
 
 // Client is who sent a request, for member ids and DescribeGroups.

@@ -172,6 +172,9 @@ func (s *shard) remove(e *entry, done func(group.Code)) {
 func (s *shard) expire(now int64) {
 	cfg := s.c.o.Config()
 	s.expiry = now + cfg.OffsetsRetentionCheckIntervalMs()
+	if may := s.c.o.MayExpire; may != nil && !may() {
+		return
+	}
 	retention := cfg.OffsetsRetentionMinutes() * 60_000
 	for _, e := range s.groups {
 		gone := e.Expired(now, retention)

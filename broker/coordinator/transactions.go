@@ -11,7 +11,7 @@ import (
 	"chronik.dev/chronik/broker/txn"
 )
 
-// TransactionOptions are what the coordinator of transactions needs. All fields are required except Leads, Now and Logger.
+// TransactionOptions are what the coordinator of transactions needs. All fields are required except Leads, Now, MayExpire and Logger.
 type TransactionOptions struct {
 	Store  Store // __transaction_state
 	Config func() *config.Config
@@ -25,6 +25,9 @@ type TransactionOptions struct {
 	Orders func(p txn.Partition) bool
 	Now    func() time.Time
 	Logger *slog.Logger
+
+	// MayExpire reports whether the clock can be trusted to expire transactional IDs; nil = always.
+	MayExpire func() bool
 }
 
 // Marks is the end of one transaction.

@@ -296,13 +296,14 @@ func (s *txnShard) interval() time.Duration {
 // tick aborts what is open for too long, and forgets what nobody uses.
 func (s *txnShard) tick() {
 	now, expiration := s.c.now(), s.config().TransactionalIDExpirationMs()
+	mayExpire := s.c.o.MayExpire == nil || s.c.o.MayExpire()
 	for id, t := range s.ids {
 		switch {
 		case t.Late(now):
 			s.take(&request{id: id, step: func(t *txn.Txn, fresh int64) txn.Code { return t.Expire(now, fresh) }, reply: func(code txn.Code) {
 				s.logger.Info("a transaction was open for longer than its producer's transaction.timeout.ms, and is aborted", "transactional_id", id, "code", code)
 			}})
-		case t.Forgettable(now, expiration) && len(t.waiting) == 0:
+		case mayExpire && t.Forgettable(now, expiration) && len(t.waiting) == 0:
 			delete(s.ids, id)
 			s.write(record{key: txn.Key(id)}, func() {})
 		}

@@ -2,8 +2,6 @@ package partition
 
 import (
 	"fmt"
-	"sync"
-	"time"
 
 	"chronik.dev/chronik/broker/segment"
 	"chronik.dev/chronik/broker/wal"
@@ -47,51 +45,6 @@ func (l *Log) moveStart(to int64, settle func(error)) {
 		l.epochs = cutEpochs(l.epochs, l.logStart, l.end+1)
 		l.wake()
 	}})
-}
-
-// Clock watches for a wall clock that jumps, because retention by time must not delete what a wrong clock calls old.
-//
-// After a jump of more than a day, since the last look or since the time that a restart found in the checkpoint, retention by time pauses
-// until the clock ran without another jump for a day, or until Trust is called.
-type Clock struct {
-	mu      sync.Mutex
-	last    int64 // wall clock of the last look, ms; 0 = none
-	mono    time.Time
-	resume  time.Duration // of steady running still needed
-	started bool
-}
-
-const (
-	clockJump   = 24 * time.Hour
-	clockSteady = 24 * time.Hour
-)
-
-// NewClock starts from the newest time found on disk, in ms (0 = none).
-func NewClock(last int64) *Clock { return &Clock{last: last} }
-
-// Trust ends a pause: an operator looked at the clock.
-func (c *Clock) Trust() { c.mu.Lock(); defer c.mu.Unlock(); c.resume = 0 }
-
-// Look reports whether retention by time may run at now (ms) and, once per jump, by how much the clock jumped. mono is a monotonic
-// reading; time that passed on it is no jump.
-func (c *Clock) Look(now int64, mono time.Time) (steady bool, jumped time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var passed time.Duration
-	if c.started {
-		passed = mono.Sub(c.mono)
-	}
-	if c.last != 0 {
-		moved := time.Duration(now-c.last) * time.Millisecond
-		if jump := moved - passed; jump > clockJump || jump < -clockJump {
-			jumped, c.resume = jump, clockSteady
-		}
-	}
-	if jumped == 0 {
-		c.resume = max(0, c.resume-passed)
-	}
-	c.last, c.mono, c.started = now, mono, true
-	return c.resume == 0, jumped
 }
 
 // Retain applies retention.bytes, and retention.ms if the clock can be trusted: segments whose records are all too old, or too many, go

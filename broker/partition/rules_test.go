@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"testing"
-	"time"
 
 	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/vfs"
@@ -364,27 +363,6 @@ func logFiles(t *testing.T, fsys vfs.FS) []string {
 		}
 	}
 	return out
-}
-
-func TestClock(t *testing.T) {
-	c := NewClock(1000)
-	day := int64(24 * 3600 * 1000)
-	at := time.Now()
-	look := func(now int64, passed time.Duration, steady bool, jumped time.Duration) {
-		t.Helper()
-		at = at.Add(passed)
-		if s, j := c.Look(now, at); s != steady || j != jumped {
-			t.Fatalf("at %d: steady %v, jumped %v; want %v, %v", now, s, j, steady, jumped)
-		}
-	}
-	look(2000, 0, true, 0)
-	look(2000+day, 24*time.Hour, true, 0)
-	look(2000+3*day, time.Hour, false, 47*time.Hour)
-	look(2000+3*day+day/2, 12*time.Hour, false, 0)
-	look(2000+4*day, 12*time.Hour, true, 0)
-	look(2000+2*day, time.Hour, false, -49*time.Hour)
-	c.Trust()
-	look(2000+2*day, time.Second, true, 0)
 }
 
 func TestEpochAfterDeletedRecords(t *testing.T) {

@@ -80,7 +80,7 @@ type Result struct {
 	Stopped      []partition.State       // partitions that serve nothing; their reasons are in the report
 	Checkpointer *partition.Checkpointer // over all of them
 	Checkpoint   partition.Checkpoint    // that recovery started from
-	LastTime     int64                   // newest wall clock found in checkpoint and journal, ms; 0 = none. For partition.NewClock.
+	LastTime     int64                   // newest wall clock found in checkpoint and journal, ms; 0 = none.
 	Report       *Report
 }
 

@@ -97,6 +97,8 @@ func (s *source) Snapshot() admin.Snapshot {
 		TailBytes:  st.TailBytes, TailLimit: st.TailLimit, DiskFree: disk.Usable, DiskTotal: disk.Total, DiskFull: st.DiskFull,
 		Raft: s.raft(), Cluster: s.cluster(), Incidents: st.Incidents,
 	}
+	clock := b.Clock()
+	snap.ClockPause, snap.ClockNext = clock.Paused, clock.Next
 	snap.Transactions.Open, snap.Transactions.Oldest = b.OpenTransactions()
 	s.wire(&snap)
 	return snap

@@ -1,0 +1,204 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// ClockTolerance is how far the clocks of two nodes may differ and still agree.
+	ClockTolerance = time.Minute
+	// ConfirmWindow is how close a clock must be to the time that an operator has confirmed.
+	ConfirmWindow = 10 * time.Minute
+
+	clockJump   = 24 * time.Hour   // a larger step is a jump
+	clockSteady = 24 * time.Hour   // how long a clock must run after a jump, if nothing confirms it
+	readingLife = 10 * time.Second // how long another node's time counts
+)
+
+// ClockPause says why deletion by time is paused. The zero value means that it is not. A node stores it durably.
+type ClockPause struct {
+	JumpMs   int64 `json:"jumpMs,omitempty"`   // the last jump of the clock
+	SteadyMs int64 `json:"steadyMs,omitempty"` // how much longer the clock must run without another jump
+	Running  bool  `json:"running,omitempty"`  // the node was running, so downtime does not explain the jump
+	SkewMs   int64 `json:"skewMs,omitempty"`   // how far the clock is ahead of the other nodes'; negative if behind
+}
+
+// String gives the reason, or "" if there is no pause.
+func (p ClockPause) String() string {
+	duration := func(ms int64) time.Duration { return (time.Duration(ms) * time.Millisecond).Round(time.Second) }
+	switch {
+	case p.SkewMs > 0:
+		return fmt.Sprintf("the clock is %v ahead of the other nodes", duration(p.SkewMs))
+	case p.SkewMs < 0:
+		return fmt.Sprintf("the clock is %v behind the other nodes", duration(-p.SkewMs))
+	case p.SteadyMs > 0 && p.Running:
+		return fmt.Sprintf("the clock jumped by %v", duration(p.JumpMs))
+	case p.SteadyMs > 0:
+		return fmt.Sprintf("the clock moved by %v while the node was down, and no other node confirms it", duration(p.JumpMs))
+	}
+	return ""
+}
+
+// Clock decides whether a node may delete data because of its age. One wrong clock must delete nothing, so in a
+// cluster a majority of the clocks must agree with this one. A single node can only watch for jumps.
+// Its methods may be called from any goroutine.
+type Clock struct {
+	mu       sync.Mutex
+	wall     int64     // ms, at the last Check; 0 if unknown
+	mono     time.Time // of the last Check; zero before the first
+	pause    ClockPause
+	accepted bool // an operator has confirmed this clock, so the other nodes are not consulted
+	readings map[int32]reading
+	offset   atomic.Int64 // see Offset; ms
+}
+
+// reading is another node's wall clock at a moment of this node's monotonic clock.
+type reading struct {
+	wall   int64 // ms; 0 if that node's version does not report it
+	at     time.Time
+	jumped bool
+}
+
+// Restore sets what the data directory knows: its newest timestamp in ms (0 if none), and the stored pause.
+func (c *Clock) Restore(newest int64, pause ClockPause) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.wall, c.pause = newest, pause
+}
+
+// Observe records the wall clock in ms that another node reported in response to a request. A slow response is
+// ignored, because it does not say when the clock was read.
+func (c *Clock) Observe(node int32, wall int64, jumped bool, sent, received time.Time) {
+	if received.Sub(sent) > readingLife {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.readings == nil {
+		c.readings = map[int32]reading{}
+	}
+	c.readings[node] = reading{wall, received, jumped}
+}
+
+// Jumped reports whether the clock has jumped while the node was running, with nothing confirming it since. It also
+// sees a jump since the last Check.
+func (c *Clock) Jumped(wall int64, mono time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pause.Running || !c.mono.IsZero() && c.step(wall, mono).Abs() > clockJump
+}
+
+// step is how much further the wall clock has moved since the last Check than the monotonic one.
+func (c *Clock) step(wall int64, mono time.Time) time.Duration {
+	if c.wall == 0 {
+		return 0
+	}
+	return time.Duration(wall-c.wall)*time.Millisecond - c.elapsed(mono)
+}
+
+func (c *Clock) elapsed(mono time.Time) time.Duration {
+	if c.mono.IsZero() {
+		return 0
+	}
+	return mono.Sub(c.mono)
+}
+
+// Check reports whether the wall clock (ms) may be used to delete data. others are the other nodes whose clocks
+// count, and confirmed is the time that an operator has confirmed, if any. While too few nodes have responded, the
+// clock is not trusted, whether or not there is a pause.
+func (c *Clock) Check(wall int64, mono time.Time, others []int32, confirmed time.Time) (pause ClockPause, v Verdict) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, step := &c.pause, c.step(wall, mono)
+	if step.Abs() > clockJump {
+		p.JumpMs, p.SteadyMs, p.Running = step.Milliseconds(), clockSteady.Milliseconds(), p.Running || !c.mono.IsZero()
+	} else if p.SteadyMs -= c.elapsed(mono).Milliseconds(); p.SteadyMs <= 0 {
+		*p = ClockPause{SkewMs: p.SkewMs}
+	}
+	c.wall, c.mono = wall, mono
+	if step.Abs() > ClockTolerance {
+		c.accepted = false
+	}
+	t := c.tally(wall, mono, others)
+	c.adjust(t, step)
+	switch {
+	case time.UnixMilli(wall).Sub(confirmed).Abs() <= ConfirmWindow:
+		*p, c.accepted = ClockPause{}, true
+	case t.nodes > 1 && t.agree > t.nodes/2:
+		p.SkewMs, c.accepted = 0, false
+		if !p.Running || t.steady { // clocks that all jumped, as with a bad time server, do not confirm each other
+			*p = ClockPause{}
+		}
+	case c.accepted:
+	case t.nodes-len(t.skews) <= t.nodes/2:
+		p.SkewMs = t.skews[0]
+	case t.nodes > 1 && p.SkewMs == 0:
+		return *p, Undecided
+	}
+	if *p != (ClockPause{}) {
+		return *p, Paused
+	}
+	return *p, Trusted
+}
+
+// Offset is what to add to this node's clock to get the majority's. It is 0 unless a majority agrees on another time.
+// A node adds it to the timestamps that it writes, or the others would later expire its data too early.
+func (c *Clock) Offset() time.Duration { return time.Duration(c.offset.Load()) * time.Millisecond }
+
+// adjust updates the offset. It ignores small changes, so that the time does not jitter.
+func (c *Clock) adjust(t tally, step time.Duration) {
+	tolerance := ClockTolerance.Milliseconds()
+	if c.accepted || t.agree > t.nodes/2 || step.Abs() > ClockTolerance {
+		c.offset.Store(0)
+	}
+	slices.Sort(t.skews)
+	for i := 0; !c.accepted && i+t.nodes/2 < len(t.skews); i++ {
+		if t.skews[i+t.nodes/2]-t.skews[i] <= tolerance {
+			if change := c.offset.Load() + t.skews[i]; max(change, -change) > tolerance/2 {
+				c.offset.Store(-t.skews[i])
+			}
+			return
+		}
+	}
+}
+
+// Verdict is the result of Clock.Check.
+type Verdict int
+
+// Only Trusted allows deletion by time.
+const (
+	Undecided Verdict = iota // too few nodes have responded
+	Paused
+	Trusted
+)
+
+// tally is how the clocks of a cluster compare with this one. nodes and agree include this node.
+type tally struct {
+	nodes, agree int
+	steady       bool    // a clock that has not jumped agrees
+	skews        []int64 // ms by which this clock is ahead of each one that disagrees
+}
+
+func (c *Clock) tally(wall int64, mono time.Time, others []int32) tally {
+	t := tally{nodes: 1, agree: 1}
+	for _, node := range others {
+		r, known := c.readings[node]
+		if known && r.wall == 0 {
+			continue
+		}
+		t.nodes++
+		age := mono.Sub(r.at)
+		switch skew := wall - r.wall - age.Milliseconds(); {
+		case !known || age > readingLife:
+		case max(skew, -skew) <= ClockTolerance.Milliseconds():
+			t.agree, t.steady = t.agree+1, t.steady || !r.jumped
+		default:
+			t.skews = append(t.skews, skew)
+		}
+	}
+	return t
+}
