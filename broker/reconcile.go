@@ -85,7 +85,7 @@ func (r *round) err() error { return errors.Join(slices.Collect(maps.Values(r.fa
 // reconciler works until the node closes. It begins with this process's registration: every command that the node had ever applied comes before that, so from there on
 // the metadata explains everything that an earlier process built on it.
 func (b *Broker) reconciler() {
-	before, registered := b.Image(), false
+	before, registered, marker := b.Image(), false, memberMarker{b: b}
 	for {
 		select {
 		case <-b.quit:
@@ -98,6 +98,7 @@ func (b *Broker) reconciler() {
 			continue
 		}
 		registered = true
+		marker.update(image)
 		failed := b.reconcile(before, image)
 		before = image
 		done := b.round.Swap(&round{index: image.Index, failed: failed, next: make(chan struct{})})

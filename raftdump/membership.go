@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/words"
@@ -30,8 +31,8 @@ type Membership struct {
 	settings *config.NodeFiles
 }
 
-// Membership reads the metadata in raft/. Where that cannot be trusted, the identity and the checkpoint are evidence
-// too. chronik.peers in the node's settings always is.
+// Membership reads the metadata in raft/. Where that cannot be trusted, the checkpoint is evidence too. The
+// member marker, a rejoining identity and chronik.peers in the node's settings always are.
 func (d *Dir) Membership() *Membership {
 	m := &Membership{root: d.Root, settings: d.Settings}
 	if d.Root == "" {
@@ -46,14 +47,18 @@ func (d *Dir) Membership() *Membership {
 		m.readMetadata(d, id.MemberID)
 	}
 	checkpoint, _, err := partition.LoadCheckpoint(d.FS, d.Root, id.DirectoryID)
+	marked, _ := datadir.ReadMarker(d.FS, d.Root, datadir.MemberFile, &datadir.Member{}) // unreadable counts as set
 	switch {
 	case m.Evidence != "":
+	case marked:
+		m.Evidence = "it has " + datadir.MemberFile
 	case m.settings != nil && len(m.settings.Peers()) > 0:
 		m.Evidence = m.settings.Files[len(m.settings.Files)-1] + " sets chronik.peers"
 	case id.Rejoining:
 		m.Evidence = "its identity says that it is rejoining a cluster"
 	case err == nil && len(checkpoint.Others) > 0 && !m.covers(checkpoint):
-		// The checkpoint still lists former peers after a cluster has shrunk to one node, so current metadata wins.
+		// For directories of releases without the marker. The checkpoint still lists former peers after a cluster
+		// has shrunk to one node, so current metadata wins.
 		m.Evidence = "its checkpoint records the progress of other nodes"
 	}
 	m.Member = m.Evidence != ""
@@ -147,6 +152,14 @@ func (m *Membership) TopicName(id [16]byte) (name string, known bool) {
 		return "", false
 	}
 	return m.image.TopicsByID[id].Name, true
+}
+
+// RecoveryEpoch counts the recoveries from quorum loss that the metadata includes.
+func (m *Membership) RecoveryEpoch() uint32 {
+	if m.image == nil || m.image.Recovery == nil {
+		return 0
+	}
+	return m.image.Recovery.Epoch
 }
 
 // SettingsPlaceholder stands for a member's properties file in ServeCommand when that file was not found.

@@ -61,6 +61,11 @@ func HardState(d *Draft) error {
 			"term and elect two leaders; start it, and it rejoins as a learner; if no other node is left, "+
 			"move raft/ out of the directory and plan again", ErrRefused, hexes(r.Members), r.Member)
 	}
+	if d.Standalone {
+		if err := d.FS.Remove(d.Path(datadir.MemberFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	r.Term = max(r.Term, raftlog.FoundingTerm)
 	hard := &raftpb.HardState{Term: new(r.Term + 1), Vote: new(uint64(0)), Commit: new(min(r.Commit, r.Last))}
 	d.Say("%s: %s: %s", raftName(d, wrong.File), wrong.Reason, wrong.Evidence)

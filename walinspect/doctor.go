@@ -98,6 +98,9 @@ var causes = []cause{
 		"A newer release wrote %s; this one does not judge it.", ""},
 	{"io-error", func(f *finding.Finding) bool { return f.Verdict == finding.IOError },
 		"The disk does not read %s: nothing is cut for that; copy the directory to another disk, then look again.", "chronik wal verify {PATH}"},
+	{"excluded", has(finding.Excluded),
+		"The cluster has excluded this directory (%s), and no node starts on it. Keep it if it may hold records " +
+			"that the cluster lacks.", ""},
 	{"other-directory", corruptWith(finding.Foreign),
 		"There are files of another data directory here (%s): restore this one's if you have them; else a plan goes on with what is this one's.", repairPlan},
 	{"identity-lost", corruptWith(finding.IdentityLost),
@@ -304,7 +307,7 @@ func (t *Target) circumstances() (out []finding.Finding) {
 		out[i].Next, out[i].Remedy = t.serve(), finding.Restart
 		out[i].Explain()
 	}
-	return append(out, t.permissions()...)
+	return slices.Concat(out, t.permissions(), t.exclusion())
 }
 
 // NextCommands lists every form of command that findings and diagnoses end with, with "DIR", "orders-0" and 7 in the places, so that a test

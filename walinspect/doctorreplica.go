@@ -1,7 +1,9 @@
 package walinspect
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -132,6 +134,31 @@ func (t *Target) leaveToPeers(p *Problem) {
 	if p.Next = t.serve(); t.live {
 		p.Next = "chronik cluster status"
 	}
+}
+
+// exclusion reports the marker that keeps a node from starting on a directory which its cluster has excluded.
+func (t *Target) exclusion() []finding.Finding {
+	var marker datadir.Exclusion
+	found, err := datadir.ReadMarker(t.disk, t.Root, datadir.ExcludedFile, &marker)
+	if !found || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	if marker.RecoveryEpoch > 0 && t.membership().RecoveryEpoch() >= marker.RecoveryEpoch {
+		return nil // that recovery was applied here since
+	}
+	f := finding.Finding{
+		Code: finding.Excluded, Verdict: finding.Corrupt, File: datadir.ExcludedFile, Record: "marker",
+		Evidence: marker.Reason, Remedy: finding.Examine,
+		Next: "chronik cluster status", // for a copy: the original is the node, and it needs no second one
+	}
+	if err != nil {
+		f.Evidence = err.Error()
+	}
+	if marker.RecoveryEpoch > 0 {
+		f.Next = fmt.Sprintf("mv -nT %s %s && %s", quote(t.Root), quote(t.Root+".excluded"), t.serve())
+	}
+	f.Explain()
+	return []finding.Finding{f}
 }
 
 // firstNames lists up to three names and counts the rest.

@@ -14,6 +14,7 @@ import (
 // object, and exists only while its condition lasts. docs/format/identity.md describes them.
 const (
 	ExcludedFile   = "excluded.json"
+	MemberFile     = "member.json"
 	RolledBackFile = "rolled-back.json"
 	ClockPauseFile = "clock-pause.json"
 )
@@ -27,6 +28,11 @@ type Exclusion struct {
 	// RecoveryEpoch is the recovery that dropped the node. The exclusion ends if that recovery is applied to the
 	// directory. It is 0 if the directory is a copy of one that was in use.
 	RecoveryEpoch uint32 `json:"recoveryEpoch,omitempty"`
+}
+
+// Member is the content of MemberFile: the directory belongs to a cluster of several nodes.
+type Member struct {
+	OtherNodes []int32 `json:"otherNodes"`
 }
 
 // Rollback is the content of RolledBackFile: the directory is older than what its node had acknowledged.
@@ -72,5 +78,5 @@ func (d *Dir) ClearMarker(name string) error {
 
 // IsMarker reports whether name is that of a marker file.
 func IsMarker(name string) bool {
-	return name == ExcludedFile || name == RolledBackFile || name == ClockPauseFile
+	return name == ExcludedFile || name == MemberFile || name == RolledBackFile || name == ClockPauseFile
 }

@@ -56,6 +56,10 @@ func placeOrders(nodes string) string {
 var adviceCases = []adviceCase{
 	{doctor: "half-repair", fault: stopNode + "rm $DIR/topics/orders-0/chronik.sums; " +
 		"exits 0 log reindex --dir $DIR --apply --plan-out plan.json; plan plan.json; half $DIR $ID"},
+	{doctor: "excluded", nodes: memberOnly, fault: killNode + killNode2 + killNode3 + "rm $N2/data; " +
+		"exits 0 recover collect --dir $N3/data --out s.json; exits 0 recover plan --out plan.json s.json; " +
+		"exits 0 recover apply --dir $N3/data plan.json --apply --accept-loss unknown; " +
+		"member $N3/chronik.properties; await; exits 7 serve --config $CONFIG"},
 	{doctor: "other-directory", name: "wal", fault: stopNode + makeStranger + "rm $DIR/wal; mv other/wal $DIR/wal"},
 	{doctor: "other-directory", name: "raft", fault: stopNode + makeStranger + "rm $DIR/raft; mv other/raft $DIR/raft"},
 	{doctor: "other-directory", name: "identity", fault: stopNode + makeStranger +
@@ -100,6 +104,10 @@ var adviceCases = []adviceCase{
 		fault: placeOrders("1") + killNode + "rm $DIR; member $CONFIG"},
 	{status: "orders-0 is stopped on node 1", name: "partition-stopped", lossy: true,
 		fault: placeOrders("1") + stopNode + "resize $LOG -100; member $CONFIG"},
+	{status: "give node 1 a listener", name: "listener-name", nodes: memberOnly, fault: stopNode +
+		`exec sh -c 'sed s/^listeners=PLAINTEXT/listeners=OTHER/ $CONFIG >renamed && mv renamed $CONFIG'; ` +
+		`exec sh -c 'echo listener.security.protocol.map=OTHER:PLAINTEXT >>$CONFIG'; member $CONFIG; ` +
+		"env CHRONIKD_BOOTSTRAP=$BROKER2"},
 	{status: "compare advertised.listeners", name: "advertised", nodes: singleOnly, fault: stopNode +
 		`exec sh -c 'echo advertised.listeners=PLAINTEXT://127.0.0.1:$UNUSED_PORT >>$CONFIG'; member $CONFIG`},
 }
@@ -163,10 +171,13 @@ func (c *adviceCase) script(nodes, base int) string {
 	}
 	add("env CHRONIKD_BOOTSTRAP=%s UNUSED_PORT=%d", strings.Join(brokers, ","), base+docPorts-1)
 	add("env NODES=%d DIR=c/node1/data CONFIG=c/node1/chronik.properties N2=c/node2 N3=c/node3", nodes)
+	add("env BROKER2=127.0.0.1:%d", base+1)
 	add("env LOG=$DIR/topics/orders-0/00000000000000000000.log")
 	add("until 'healthy: %d broker' cluster status", nodes)
 	add("send 20")
-	add("until healthy: cluster status")
+	if nodes > 1 {
+		add("until healthy: cluster status")
+	}
 	lines = append(lines, strings.Split(c.fault, "; ")...)
 	if c.doctor != "" {
 		add("obey-doctor %s", c.doctor)

@@ -80,7 +80,7 @@ func (o operator) note(text string) { o.ts.Setenv("ANNOUNCED", o.ts.Getenv("ANNO
 
 // poll fails if a node exits by itself, or if done does not become true.
 func (o operator) poll(failure string, done func() bool) {
-	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(clientTimeout); !done(); time.Sleep(200 * time.Millisecond) {
 		for _, m := range membersOf(o.ts) {
 			select {
 			case err := <-m.ready:
@@ -128,6 +128,10 @@ func (o operator) obeyDoctor(doctor string) {
 		if strings.Contains(text, "Stop the node first") {
 			o.stop("1")
 			doctor = "chronik doctor $DIR"
+		}
+		if before, serve, ok := strings.Cut(next, " && "); ok {
+			o.do(before)
+			next = serve
 		}
 		switch {
 		case next == "chronik cluster status" || next == "chronik top":
@@ -201,12 +205,23 @@ var statusAdvice = []struct {
 		o.obeyDoctor(m[1])
 		return true
 	}},
-	{`^compare advertised.listeners`, func(o operator, _ []string) bool {
-		o.stop("1")
-		o.do("grep -v ^advertised.listeners $CONFIG >corrected && mv corrected $CONFIG")
-		o.start("1")
-		return true
+	{`^give node 1 a listener of the name`, func(o operator, _ []string) bool {
+		return o.correctSettings("s/^listeners=OTHER/listeners=PLAINTEXT/")
 	}},
+	{`^compare advertised.listeners`, func(o operator, _ []string) bool {
+		return o.correctSettings("/^advertised.listeners/d")
+	}},
+}
+
+// correctSettings edits the settings of node 1 with sed and restarts it, unless they are correct already.
+func (o operator) correctSettings(edit string) bool {
+	if _, err := o.try("sed " + edit + " $CONFIG >corrected && cmp -s corrected $CONFIG"); err == nil {
+		return false
+	}
+	o.stop("1")
+	o.do("mv corrected $CONFIG")
+	o.start("1")
+	return true
 }
 
 // recoverQuorum follows `chronik recover --help` with node 1 as the only survivor.
