@@ -38,6 +38,9 @@ type fetched struct {
 	count         int // of records in them
 	last          int // bytes of the last batch read
 
+	transactional bool  // one of the batches read belongs to a transaction
+	rewrites      int64 // the log's count before the first of them was read
+
 	log   *partition.Log
 	epoch int32 // leader epoch in which log was found
 	next  int64 // where the next read begins
@@ -150,23 +153,39 @@ func (w *fetcher) collect() {
 	}
 }
 
-// findAborted looks up which of the records that were read belong to aborted transactions. Where that is not known, they are not sent.
+// findAborted adds the aborted transactions among the records that were read. Transactional records are sent only
+// with a list that describes them: if the cleaner, retention or a truncation has changed the log since the read, they
+// are read once more, and otherwise left to the next fetch.
 func (w *fetcher) findAborted() {
 	if !w.committed {
 		return
 	}
 	for i := range w.results {
-		r := &w.results[i]
-		if r.bytes == 0 {
-			continue
-		}
-		var err error
-		if r.aborted, err = r.log.Aborted(w.fc.reads[i].offset, r.next); err != nil {
-			w.total -= r.bytes
-			r.records, r.bytes, r.count = nil, 0, 0
-			w.fail(&w.fc.reads[i], r, code(err))
+		p, r := &w.fc.reads[i], &w.results[i]
+		if !w.attachAborted(p, r) {
+			w.readOne(p, r)
+			w.attachAborted(p, r)
 		}
 	}
+}
+
+// attachAborted looks up the aborted transactions of one partition. If it cannot, it discards the records and returns
+// false.
+func (w *fetcher) attachAborted(p *fetchPart, r *fetched) bool {
+	if r.bytes == 0 {
+		return true
+	}
+	var err error
+	r.aborted, err = r.log.Aborted(p.offset, r.next)
+	if !r.transactional || err == nil && r.log.Rewrites() == r.rewrites {
+		return true
+	}
+	w.total -= r.bytes
+	r.records, r.aborted, r.bytes, r.count, r.last, r.transactional, r.next = nil, nil, 0, 0, 0, false, p.offset
+	if err != nil {
+		w.fail(p, r, code(err))
+	}
+	return false
 }
 
 func (w *fetcher) enough() bool {

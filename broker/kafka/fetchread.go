@@ -38,6 +38,9 @@ func (w *fetcher) more(p *fetchPart, r *fetched) bool {
 	if w.full || room <= 0 && !first || room < r.last { // or hardly another batch fits: not worth a read
 		return false
 	}
+	if r.bytes == 0 {
+		r.rewrites = r.log.Rewrites()
+	}
 	if w.moreOfFile(r, room) {
 		return true
 	}
@@ -99,6 +102,7 @@ func (w *fetcher) moreOfFile(r *fetched, room int) bool {
 func (w *fetcher) took(r *fetched, p piece, run segment.Run) {
 	r.records = append(r.records, p)
 	r.bytes += run.Bytes
+	r.transactional = r.transactional || run.Transactional
 	w.total += run.Bytes
 	r.next, r.count, r.last = max(run.End, r.next+1), r.count+run.Records, run.Last
 }

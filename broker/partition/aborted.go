@@ -19,30 +19,79 @@ import (
 // The aborted transactions of a log are in the .txnindex of the segment that holds the marker, and in memory until the marker is in that segment's file. The
 // file gets them first, so that a reader who finds the batches finds them too; what a crash left there beyond the batches, a start takes out.
 
+// txnIndex is what an open log knows about the .txnindex of a segment, so that it notices when the file is removed or
+// shortened, and opens no file for a segment without aborted transactions.
+type txnIndex struct {
+	size    int64 // bytes; 0 if the segment has no aborted transactions
+	newest  int64 // offset of the last marker in it
+	unknown bool  // see derivedFiles.txnIndexes
+}
+
+// errTxnIndexStale says that the .txnindex files must be verified before they are used.
+var errTxnIndexStale = errors.New("a .txnindex is missing, short or corrupted")
+
+func txnIndexOf(aborted []segment.AbortedTxn) txnIndex {
+	if len(aborted) == 0 {
+		return txnIndex{}
+	}
+	return txnIndex{size: int64(len(aborted)) * segment.AbortedTxnSize, newest: aborted[len(aborted)-1].LastOffset}
+}
+
+// loadTxnIndexes describes the verified .txnindex files of a log whose files end at an offset, by base offset.
+func loadTxnIndexes(fsys vfs.FS, dir string, segs []SegmentState, end int64, unknown []int64) (map[int64]txnIndex, error) {
+	indexes := map[int64]txnIndex{}
+	for _, s := range segs {
+		have, err := readAborted(fsys, dir, s.Base)
+		if err != nil {
+			return nil, err
+		}
+		index := txnIndexOf(slices.DeleteFunc(have, func(a segment.AbortedTxn) bool { return a.LastOffset >= end }))
+		if index.unknown = slices.Contains(unknown, s.Base); index != (txnIndex{}) {
+			indexes[s.Base] = index
+		}
+	}
+	return indexes, nil
+}
+
 // indexAborted writes the aborted transactions whose markers w brings to the files. io is held.
 func (l *Log) indexAborted(w *work) error {
 	if len(w.aborted) == 0 {
 		return nil
 	}
-	base := w.active.BaseOffset()
-	if l.abortedBase != base || l.abortedSize < 0 {
-		have, err := readAborted(l.env.FS, l.dir, base)
-		if err != nil {
-			return err
+	err := l.extendTxnIndex(w)
+	if errors.Is(err, errTxnIndexStale) {
+		if err = l.rebuildTxnIndexes(); err == nil {
+			err = l.extendTxnIndex(w)
 		}
-		n := 0
-		for n < len(have) && have[n].LastOffset < w.aborted[0].LastOffset {
-			n++
-		}
-		l.abortedBase, l.abortedSize = base, int64(n)*segment.AbortedTxnSize
 	}
-	data := segment.EncodeAbortedTxns(w.aborted)
+	return err
+}
+
+func (l *Log) extendTxnIndex(w *work) (err error) {
+	if l.txnIndexes == nil {
+		return errTxnIndexStale
+	}
+	base := w.active.BaseOffset()
 	f, err := l.env.FS.OpenFile(l.path(segment.TxnIndex.Name(base)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(data, l.abortedSize)
-	return errors.Join(err, f.Close())
+	defer func() { err = errors.Join(err, f.Close()) }()
+	at := l.txnIndexes[base].size
+	if size, err := f.Size(); err != nil || size < at {
+		return cmp.Or(err, errTxnIndexStale)
+	}
+	_, err = f.WriteAt(segment.EncodeAbortedTxns(w.aborted), at)
+	return err
+}
+
+// sumAborted adds what indexAborted wrote to chronik.sums. It comes before the sums of the batches, see derivedFiles.
+// io is held.
+func (l *Log) sumAborted(w *work) {
+	if len(w.aborted) > 0 {
+		base := w.active.BaseOffset()
+		l.sums.add(segment.TxnIndex, base, l.txnIndexes[base].size, segment.EncodeAbortedTxns(w.aborted))
+	}
 }
 
 // indexedAborted says that the batches are in their file too. io and mu are held.
@@ -50,11 +99,9 @@ func (l *Log) indexedAborted(w *work) {
 	if len(w.aborted) == 0 {
 		return
 	}
-	data := segment.EncodeAbortedTxns(w.aborted)
-	l.sums.add(segment.TxnIndex, l.abortedBase, l.abortedSize, data)
-	l.abortedSize += int64(len(data))
-	l.abortedChanges++
-	l.abortedIn[l.abortedBase] = w.aborted[len(w.aborted)-1].LastOffset
+	index, added := l.txnIndexes[w.active.BaseOffset()], txnIndexOf(w.aborted)
+	index.size, index.newest = index.size+added.size, added.newest
+	l.txnIndexes[w.active.BaseOffset()] = index
 	l.producers.Forget(w.end)
 }
 
@@ -114,86 +161,110 @@ func settleAborted(fsys vfs.FS, dir string, segs []SegmentState, from int64, kno
 	return nil
 }
 
-// Aborted returns the aborted transactions that have records in [from, upTo), for who reads those and wants only what was committed. upTo is at most the last
-// stable offset.
+// Rewrites counts how often batches of the log were replaced or truncated. A list from Aborted describes batches from
+// Read or Extent only if the count is the same before the first read and after the call of Aborted: the cleaner removes
+// an aborted transaction from the list together with its records.
+func (l *Log) Rewrites() int64 { return l.rewrites.Load() }
+
+// Aborted returns the aborted transactions that have records in [from, upTo), for a read_committed consumer. upTo is
+// at most the last stable offset. The list is complete, or there is an error: ErrOffsetOutOfRange if retention has
+// removed the segment that held from.
 func (l *Log) Aborted(from, upTo int64) ([]segment.AbortedTxn, error) {
-	l.files.RLock()
-	defer l.files.RUnlock()
-	l.mu.Lock()
-	out := l.producers.Aborted(math.MaxInt64) // before the files are read: they go from here to there
-	segs := l.segs
-	l.mu.Unlock()
-	for i := segmentOf(segs, from); i < len(segs); i++ {
-		if l.newestAborted(segs[i].BaseOffset()) < from {
-			continue
+	out, err := l.collectAborted(from, upTo)
+	if errors.Is(err, errTxnIndexStale) {
+		l.io.Lock()
+		if err = l.rebuildTxnIndexes(); err == nil {
+			out, err = l.collectAborted(from, upTo)
 		}
-		have, last, err := findAborted(l.env.FS, l.path(segment.TxnIndex.Name(segs[i].BaseOffset())), from, upTo)
-		if err != nil {
-			return nil, fmt.Errorf("read %s at %d: %w", l.name, from, err)
-		}
-		if out = append(out, have...); last {
-			break
-		}
+		l.io.Unlock()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("find the aborted transactions of %s from offset %d: %w", l.name, from, err)
 	}
 	out = slices.DeleteFunc(out, func(a segment.AbortedTxn) bool { return a.LastOffset < from || a.FirstOffset >= upTo })
 	slices.SortFunc(out, func(a, b segment.AbortedTxn) int { return cmp.Compare(a.LastOffset, b.LastOffset) })
 	return slices.Compact(out), nil
 }
 
-// newestAborted is the offset of the newest marker in the .txnindex of a segment, -1 without one. It is looked up once, so that reads of logs without aborted
-// transactions open no file.
-func (l *Log) newestAborted(base int64) int64 {
+// collectAborted returns at least the transactions that Aborted is asked for.
+func (l *Log) collectAborted(from, upTo int64) ([]segment.AbortedTxn, error) {
+	l.files.RLock()
+	defer l.files.RUnlock()
 	l.mu.Lock()
-	newest, known := l.abortedIn[base]
-	changes := l.abortedChanges
+	out := l.producers.Aborted(math.MaxInt64) // before the files are read: they go from here to there
+	segs, verified := l.segs, l.txnIndexes != nil
 	l.mu.Unlock()
-	if known {
-		return newest
+	switch {
+	case from < segs[0].BaseOffset():
+		return nil, ErrOffsetOutOfRange
+	case !verified:
+		return nil, errTxnIndexStale
 	}
-	have, err := readAborted(l.env.FS, l.dir, base)
-	if err != nil {
-		return math.MaxInt64 // who reads it next says why
+	for _, s := range segs[segmentOf(segs, from):] {
+		l.mu.Lock()
+		index := l.txnIndexes[s.BaseOffset()]
+		l.mu.Unlock()
+		if index.unknown {
+			return nil, fmt.Errorf("%s is corrupted and has no checksums; run `chronik doctor --live %s`",
+				l.path(logName(s.BaseOffset())), l.dataDir())
+		}
+		if index.size == 0 || index.newest < from {
+			continue
+		}
+		have, last, err := findAborted(l.env.FS, l.path(segment.TxnIndex.Name(s.BaseOffset())), index.size, from, upTo)
+		if err != nil {
+			return nil, err
+		}
+		if out = append(out, have...); last {
+			break
+		}
 	}
-	newest = -1
-	if n := len(have); n > 0 {
-		newest = have[n-1].LastOffset
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if changes == l.abortedChanges {
-		l.abortedIn[base] = newest
-	}
-	return newest
+	return out, l.Stopped() // the files of a stopped log may be under repair
 }
 
-// changedAborted forgets what was looked up. mu is held.
+// changedAborted says that the log was truncated: its .txnindex files are verified again before their next use.
+// io, files and mu are held.
 func (l *Log) changedAborted() {
-	l.abortedChanges++
-	l.abortedSize = -1
-	clear(l.abortedIn)
+	l.txnIndexes = nil
+	l.rewrites.Add(1)
+}
+
+// replacedAborted says that the cleaner has replaced a segment, and that the new one has these aborted transactions.
+// io, files and mu are held.
+func (l *Log) replacedAborted(v Replaced, aborted []segment.AbortedTxn) {
+	for _, base := range v.Merged {
+		delete(l.txnIndexes, base)
+	}
+	if l.txnIndexes != nil {
+		l.txnIndexes[v.Base] = txnIndexOf(aborted)
+	}
+	l.rewrites.Add(1)
 }
 
 // findAborted reads the entries of a .txnindex from the first whose marker is at or above from up to the first behind which no transaction began below upTo; last
-// says that there was one such. The entries rise by their markers.
-func findAborted(fsys vfs.FS, path string, from, upTo int64) (out []segment.AbortedTxn, last bool, err error) {
+// says that there was one such. The entries rise by their markers. size is how many bytes the file must have.
+func findAborted(fsys vfs.FS, path string, size, from, upTo int64) (out []segment.AbortedTxn, last bool, err error) {
 	f, err := fsys.OpenFile(path, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, false, nil
+		return nil, false, errTxnIndexStale
 	}
 	if err != nil {
 		return nil, false, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	size, err := f.Size()
-	if err != nil {
-		return nil, false, err
+	if have, err := f.Size(); err != nil || have < size {
+		return nil, false, cmp.Or(err, errTxnIndexStale)
 	}
 	read := func(at, count int) ([]segment.AbortedTxn, error) {
 		b := make([]byte, count*segment.AbortedTxnSize)
 		if _, err := f.ReadAt(b, int64(at)*segment.AbortedTxnSize); err != nil {
 			return nil, err
 		}
-		return segment.DecodeAbortedTxns(b)
+		entries, err := segment.DecodeAbortedTxns(b)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", errTxnIndexStale, err)
+		}
+		return entries, nil
 	}
 	n := int(size / segment.AbortedTxnSize)
 	at := sort.Search(n, func(i int) bool {

@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"chronik.dev/chronik/broker/segment"
@@ -169,6 +170,7 @@ func (l *Log) Checkpointed() error {
 	for _, s := range l.segs {
 		there[s.BaseOffset()] = true
 	}
+	maps.DeleteFunc(l.txnIndexes, func(base int64, _ txnIndex) bool { return !there[base] })
 	l.mu.Unlock()
 	errs = append(errs, l.sums.compact(func(k segment.Kind, base int64) bool { return !k.PerSegment() || there[base] }))
 	return errors.Join(errs...)

@@ -207,7 +207,7 @@ func (d *draft) install() error {
 	i := slices.Index(l.segs, d.of[0].Segment)
 	l.segs = slices.Replace(slices.Clone(l.segs), i, i+len(d.of), seg)
 	l.setGaps(seg, true)
-	l.changedAborted()
+	l.replacedAborted(d.v, known)
 	l.dirty = true
 	l.mu.Unlock()
 	// The files are what the checkpoint's State says and the frame: a partition that stops now is held with what they have.

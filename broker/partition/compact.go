@@ -198,6 +198,9 @@ var errFull = errors.New("the table of keys is full")
 // aborted returns the aborted transactions with records in a segment, by first offset.
 func (c *cleaning) aborted(s closed) ([]segment.AbortedTxn, error) {
 	txns, err := c.l.Aborted(s.BaseOffset(), s.next)
+	if errors.Is(err, ErrOffsetOutOfRange) {
+		return nil, errMoved
+	}
 	slices.SortFunc(txns, func(a, b segment.AbortedTxn) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) })
 	return txns, err
 }

@@ -31,7 +31,7 @@ func (r *Replay) Finish() error {
 		r.st.Segments[i].Size = size
 	}
 	if !r.opt.ReadOnly {
-		if _, err := mendAborted(r.env.FS, r.dir, r.st.Segments, min(r.settled, r.st.End), r.st.End, &r.sums); err != nil {
+		if err := r.rebuildDerived(); err != nil {
 			return r.unread(r.dir, 0, err)
 		}
 	}
@@ -202,6 +202,10 @@ func (r *Replay) Open(synced wal.LSN) (*Log, error) {
 			}
 		}
 		l.segs = append(l.segs, seg)
+	}
+	var err error
+	if l.txnIndexes, err = loadTxnIndexes(r.env.FS, r.dir, st.Segments, st.End, r.unknownAborted); err != nil {
+		return nil, fmt.Errorf("open %s: %w", st.Dir, err)
 	}
 	l.removed = r.unlisted()
 	if err := l.resumeActive(r.synced.LSN > 0 && !r.grown); err != nil {

@@ -127,6 +127,7 @@ func (l *Log) writeChunk(w work) error {
 	if err := put(w.data); err != nil {
 		return err
 	}
+	l.sumAborted(&w)
 	l.sums.addBatches(w.active.BaseOffset(), from, w.data)
 	l.keepLastBlock(from, w.data)
 	l.mu.Lock()

@@ -79,10 +79,8 @@ type Log struct {
 	unsendable                     atomic.Bool  // see SendFailed
 	cachedUntil                    atomic.Int64 // see cachedFor
 
-	abortedBase    int64           // segment whose .txnindex was written last; under io, as the next
-	abortedSize    int64           // bytes of it that are right, -1 unknown
-	abortedIn      map[int64]int64 // see newestAborted
-	abortedChanges int
+	txnIndexes map[int64]txnIndex // by base offset; nil until they are verified; changed under io and mu
+	rewrites   atomic.Int64       // see Rewrites
 
 	tailBlock []byte // payload of the TailBlock frame that the next append brings
 	tailBase  int64
@@ -227,7 +225,7 @@ func newLog(env *Env, st State, cfg Config) *Log {
 		logStart: st.LogStart, highWatermark: st.End, synced: st.End, end: st.End, flushed: st.End, hold: noHold,
 		enqueued: st.LSN, syncedLSN: st.LSN, durableLSN: st.LSN, epoch: st.Epoch, leadsFrom: -1, epochs: slices.Clone(st.Epochs),
 		producers: segment.NewProducers(st.Producers, st.Txns), doubt: st.Doubt, active: shape{firstTime: -1, choices: st.active().Shape}, watchers: map[chan<- struct{}]int{},
-		gaps: map[*segment.Segment]bool{}, abortedIn: map[int64]int64{}, abortedSize: -1,
+		gaps: map[*segment.Segment]bool{}, txnIndexes: map[int64]txnIndex{},
 	}
 	if cfg.Replicated { // what the other copies have of the rest is not known here
 		l.highWatermark, l.hold = st.HighWatermark, st.HighWatermark

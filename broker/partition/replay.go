@@ -72,6 +72,8 @@ type Replay struct {
 	placed   []byte          // the batch at hand, if a file has it
 	blocks   []TailBlock     // that a boot would have restored, if ReadOnly
 	bridged  bool            // batches that the files hold go on at a lower position
+
+	unknownAborted []int64 // see derivedFiles.txnIndexes
 }
 
 // NewReplay starts from the checkpoint's State, or from State{Identity, Dir} of a partition that was opened after it; opened is

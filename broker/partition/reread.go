@@ -37,10 +37,6 @@ func (l *Log) renewSmall() error {
 	defer l.io.Unlock()
 	l.mu.Lock()
 	open, flushed := l.failed == nil, l.flushed
-	var segs []SegmentState
-	for _, s := range l.segs {
-		segs = append(segs, stateOf(s))
-	}
 	l.mu.Unlock()
 	if !open {
 		return nil
@@ -56,14 +52,7 @@ func (l *Log) renewSmall() error {
 			err = errors.Join(err, l.env.FS.Remove(l.path(info.Name())))
 		}
 	}
-	mended, bad := mendAborted(l.env.FS, l.dir, segs, flushed, flushed, &l.sums)
-	if mended {
-		l.mu.Lock()
-		l.changedAborted()
-		l.dirty = true
-		l.mu.Unlock()
-	}
-	return errors.Join(err, bad, writeMetadata(l.env.FS, l.dir, l.id.ID), l.writeEpochs(flushed))
+	return errors.Join(err, l.rebuildTxnIndexes(), writeMetadata(l.env.FS, l.dir, l.id.ID), l.writeEpochs(flushed))
 }
 
 func (l *Log) rereadSegment(s *segment.Segment, buf []byte, pace func(int) error) (read int64, err error) {

@@ -14,11 +14,16 @@ type Run struct {
 	Records int
 	End     int64 // offset behind the last batch
 	Last    int   // bytes of the last batch
+
+	Transactional bool // one of the batches belongs to a transaction
 }
 
 // Add counts the next batch in.
 func (r *Run) Add(h *batch.Header) {
-	*r = Run{Bytes: r.Bytes + h.Size(), Records: r.Records + int(h.Count), End: h.LastOffset() + 1, Last: h.Size()}
+	*r = Run{
+		Bytes: r.Bytes + h.Size(), Records: r.Records + int(h.Count), End: h.LastOffset() + 1, Last: h.Size(),
+		Transactional: r.Transactional || h.IsTransactional(),
+	}
 }
 
 // Extent is a run of batches that the system can send from the file to a socket. File is open for it alone, at its first byte, so it stays whole when

@@ -1,0 +1,47 @@
+package kafka
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/partition"
+)
+
+// TestAbortedRemovedDuringFetch: a read_committed fetch reads an aborted record and waits for fetch.min.bytes.
+// Meanwhile the record leaves the log, and its transaction leaves the .txnindex. The consumer must not get it.
+func TestAbortedRemovedDuringFetch(t *testing.T) {
+	later := time.Now().Add(30 * 24 * time.Hour).UnixMilli()
+	for name, remove := range map[string]func(*partition.Log){
+		"compaction": func(l *partition.Log) { _ = l.Compact(partition.Cleaning{Now: time.Now().UnixMilli(), Keys: 4096}) },
+		"retention":  func(l *partition.Log) { l.Retain(later, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onNodeAndCluster(t, func(t *testing.T, c *txnClient) {
+				c.write(12, "aborted")
+				c.end(5, false)
+				l, consumer, fetch := c.log(), c.node.dial(), committedFetch()
+				fetch.MinBytes, fetch.MaxWaitMillis = 10_000, 25_000
+				consumer.send(fetch)
+				eventually(t, "the fetch has read the record", func() bool { return c.node.s.fetches.inUse() > 0 })
+
+				l.Roll(later)
+				eventually(t, "the transaction has left the log", func() bool {
+					remove(l.Log)
+					aborted, _ := l.Aborted(0, 2)
+					return len(aborted) == 0
+				})
+				c.write(12, strings.Repeat("x", int(fetch.MinBytes)))
+				c.end(5, true)
+				got := committed(t, receive[*kmsg.FetchResponse](consumer, fetch, consumer.corr))
+				if slices.Contains(got, "aborted") {
+					t.Error("read_committed returns the aborted record")
+				}
+			}, "log.cleanup.policy=compact,delete", "log.cleaner.min.cleanable.ratio=0", "chronik.checkpoint.interval.ms=100")
+		})
+	}
+}
