@@ -90,7 +90,11 @@ func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 	n := &member{disk: disk, port: peer.New()}
 	go func() { _ = n.port.Serve(l) }()
 	cfg := config.New()
-	for _, p := range append([]string{fmt.Sprintf("node.id=%d", id), "chronik.peers=" + m.peers, "min.insync.replicas=2"}, m.settings...) {
+	settings := []string{
+		fmt.Sprintf("node.id=%d", id), "chronik.peers=" + m.peers, "min.insync.replicas=2",
+		"chronik.journal.segment.bytes=4194304", // preallocating the default size dominates a test's time
+	}
+	for _, p := range append(settings, m.settings...) {
 		if err := cfg.SetPair(p, config.Flag, "test"); err != nil {
 			return n, err
 		}

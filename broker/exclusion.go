@@ -75,18 +75,21 @@ func (b *Broker) checkPeersSetting() error {
 		b.dir.Path(), b.nodeID, b.ClusterID(), strings.Join(addresses, ","))
 }
 
-// checkCopy follows up on peers that reject this node because they are connected to its member at another address.
+// checkCopy follows up on peers that know this data directory at another address.
 func (b *Broker) checkCopy(ctx context.Context, results []probed) error {
-	if b.ready.Load() {
+	if b.listeners.Load() != nil {
 		return nil // of two copies, the one that serves stays
 	}
 	var addresses []string
 	for _, r := range results {
 		if refusal := (*peer.RefusedError)(nil); errors.As(r.err, &refusal) && refusal.RunningAt != "" {
 			addresses = append(addresses, refusal.RunningAt)
+		} else if at := r.GetRunningAt(); at != "" {
+			addresses = append(addresses, at)
 		}
 	}
-	return b.checkOriginal(ctx, addresses)
+	slices.Sort(addresses)
+	return b.checkOriginal(ctx, slices.Compact(addresses))
 }
 
 // checkOriginal excludes this directory if another process runs on a directory with the same ID at one of the

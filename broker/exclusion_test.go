@@ -38,6 +38,42 @@ func TestCopyNeverTakesOver(t *testing.T) {
 	}
 }
 
+// If a copy has replaced a node that was down, the original stops when it returns. It keeps raft/, and does not wait to
+// take over in turn.
+func TestReplacedOriginalStaysOut(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	was, copied := m.nodes[2].Identity(), m.volumeSnapshot(2)
+	m.changeMetadata(1, "t")
+	m.checkpointExtents()
+	original, before := m.cut(2), reserve(t, 2)
+	before.peers, before.at[2], m.at[2] = m.peers, m.at[2], before.at[2]
+	m.start(map[int32]*vfs.Mem{2: copied})
+	m.settle()
+	info, err := datadir.Inspect(before.startFails(2, original, m.at[2]), "data")
+	if err != nil || info.Identity != was {
+		t.Errorf("the original's identity is %+v (%v), and was %+v", info, err, was)
+	}
+}
+
+// A new directory cannot take the ID of a running node, and a node without chronik.peers admits nobody.
+func TestAdmissionRefusals(t *testing.T) {
+	t.Parallel()
+	m, single := newMembers(t, 1, 2), reserve(t, 1)
+	single.peers = ""
+	single.start(map[int32]*vfs.Mem{1: vfs.NewMem(1)})
+	for want, n := range map[string]*member{"runs with another data directory": m.nodes[1], "set chronik.peers": single.nodes[1]} {
+		m.await("a refusal that says: "+want, func() bool {
+			if r := n.Image().Brokers[2]; r != nil && r.Fenced {
+				return false
+			}
+			answer, err := n.admit(t.Context(), peer.Node{ID: 2, Member: 99, Directory: [16]byte{9}})
+			return err == nil && strings.Contains(answer.GetRefusal(), want)
+		})
+	}
+}
+
 // Nodes that were told that a recovery dropped them do not form their old majority again.
 func TestDroppedNodesStayOut(t *testing.T) {
 	t.Parallel()

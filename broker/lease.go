@@ -115,6 +115,9 @@ func (b *Broker) beaten(ctx context.Context, from peer.Node, r *peerpb.BeatReque
 		answer.Suspended, answer.Leader = true, 0
 		return answer, nil
 	}
+	if o := b.Image().Brokers[from.ID]; o != nil && !o.Fenced && o.Directory == from.Directory && o.Peer != from.Address {
+		answer.RunningAt = o.Peer
+	}
 	if !inGroup(group.ConfState, from.Member) {
 		answer.RemovedBy = group.Applied
 	}

@@ -56,7 +56,7 @@ type probed struct {
 }
 
 // clustered reports whether the settings allow other nodes.
-func (b *Broker) clustered() bool { return b.network != nil && len(b.static.Peers()) > 0 }
+func (b *Broker) clustered() bool { return b.peer != nil && len(b.static.Peers()) > 0 }
 
 // startProbes runs the first round of probes, opens the peer port to members, and runs further rounds until stopProbes.
 func (b *Broker) startProbes(ctx context.Context) error {

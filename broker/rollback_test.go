@@ -220,6 +220,42 @@ func TestStaggeredSnapshots(t *testing.T) {
 	}
 }
 
+// A rollback that only Raft notices, as under a leader of the previous version, also ends in a rejoin.
+func TestRollbackNoticedByRaft(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	id, leader := m.follower()
+	n, was := m.nodes[id], m.nodes[id].Identity().MemberID
+	from := m.nodes[leader].Identity().MemberID
+	n.raft.Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40))})
+	if <-n.Failed(); !errors.Is(n.Err(), ErrRestart) {
+		t.Fatalf("the node stopped with %v", n.Err())
+	}
+	m.start(map[int32]*vfs.Mem{id: m.cut(id)})
+	if m.nodes[id].Identity().MemberID == was {
+		t.Error("the node votes under its old member ID")
+	}
+}
+
+// A directory without raft/ never bootstraps a cluster, even if all its peers are empty.
+func TestLostRaftNeverBootstraps(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2)
+	disk := m.cut(1)
+	m.cut(2)
+	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
+		t.Fatal(err)
+	}
+	log := m.captureLog()
+	m.startLater(2, vfs.NewMem(2))
+	m.startLater(1, disk)
+	m.await("both nodes waiting", func() bool { return log.count("not in the cluster yet") > 0 })
+	if log.count("StateLeader") > 0 {
+		t.Error("a node bootstrapped a cluster")
+	}
+}
+
 // A peer that comes up after the node has registered can still reveal that its WAL was rolled back.
 func TestRollbackNoticedLate(t *testing.T) {
 	t.Parallel()

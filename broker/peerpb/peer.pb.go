@@ -918,6 +918,7 @@ type BeatResponse struct {
 	Voters           []uint64               `protobuf:"varint,9,rep,packed,name=voters,proto3" json:"voters,omitempty"`                        // member IDs in its configuration, sorted
 	TimeMs           int64                  `protobuf:"varint,10,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`                // its wall clock; 0 from older versions
 	ClockJumped      bool                   `protobuf:"varint,11,opt,name=clock_jumped,json=clockJumped,proto3" json:"clock_jumped,omitempty"` // that clock jumped while the node ran, and nothing has confirmed it since
+	RunningAt        string                 `protobuf:"bytes,12,opt,name=running_at,json=runningAt,proto3" json:"running_at,omitempty"`        // another peer address under which the asker's data directory is registered and unfenced
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1027,6 +1028,13 @@ func (x *BeatResponse) GetClockJumped() bool {
 		return x.ClockJumped
 	}
 	return false
+}
+
+func (x *BeatResponse) GetRunningAt() string {
+	if x != nil {
+		return x.RunningAt
+	}
+	return ""
 }
 
 // TopicPartitions names partitions of one topic.
@@ -1456,7 +1464,7 @@ const file_peer_proto_rawDesc = "" +
 	"raft_index\x18\x04 \x01(\x04R\traftIndex\x12\x1a\n" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tdisk_full\x18\x06 \x01(\bR\bdiskFull\x12!\n" +
-	"\freset_extent\x18\a \x01(\bR\vresetExtent\"\xdd\x02\n" +
+	"\freset_extent\x18\a \x01(\bR\vresetExtent\"\xfc\x02\n" +
 	"\fBeatResponse\x12\x19\n" +
 	"\blease_ms\x18\x01 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x1f\n" +
@@ -1472,7 +1480,9 @@ const file_peer_proto_rawDesc = "" +
 	"\x06voters\x18\t \x03(\x04R\x06voters\x12\x17\n" +
 	"\atime_ms\x18\n" +
 	" \x01(\x03R\x06timeMs\x12!\n" +
-	"\fclock_jumped\x18\v \x01(\bR\vclockJumped\"G\n" +
+	"\fclock_jumped\x18\v \x01(\bR\vclockJumped\x12\x1d\n" +
+	"\n" +
+	"running_at\x18\f \x01(\tR\trunningAt\"G\n" +
 	"\x0fTopicPartitions\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
 	"\n" +

@@ -56,6 +56,11 @@ type server struct {
 func runNode(a *output.App, cfg *config.Config) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+	defer func() {
+		if ctx.Err() != nil && errors.Is(err, broker.ErrRestart) {
+			err = nil // a signal takes precedence; the next startup rejoins
+		}
+	}()
 	events := admin.NewEvents(slog.NewTextHandler(a.Err, nil))
 	s := &server{cfg: cfg, log: slog.New(events), started: time.Now(), boot: newBoot(cfg.DataDir()), events: events, failures: make(chan error, 8)}
 	if limit := boundMemory(); limit > 0 {

@@ -1,0 +1,43 @@
+package kafka
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker"
+)
+
+// A node that has just lost the other nodes still holds its lease, but returns no offsets: a new leader or coordinator
+// may already have newer ones.
+func TestIsolatedNodeReturnsNoOffsets(t *testing.T) {
+	c := startCluster(t, []int32{1, 2, 3}, "offsets.topic.num.partitions=1")
+	if err := c.any().b.EnsureOffsetsTopic(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	c.create("t", 1, 2, 3)
+	eventually(t, "three voters", func() bool { return len(c.nodes[1].b.Raft().ConfState.GetVoters()) == 3 })
+	c.lead(t, broker.OffsetsTopic, 0, []int32{1, 2, 3})
+	fetch := meaningful(9, 7, [16]byte{}).(*kmsg.OffsetFetchRequest)
+	list := at(kmsg.NewPtrListOffsetsRequest(), 7)
+	list.ReplicaID, list.Topics = -1, []kmsg.ListOffsetsRequestTopic{{
+		Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1, CurrentLeaderEpoch: -1}},
+	}}
+	p, q := c.nodes[1].dial(), c.nodes[1].dial()
+	codes := func() (fetched, listed int16) {
+		p.send(fetch)
+		q.send(list)
+		return receive[*kmsg.OffsetFetchResponse](p, fetch, p.corr).ErrorCode,
+			receive[*kmsg.ListOffsetsResponse](q, list, q.corr).Topics[0].Partitions[0].ErrorCode
+	}
+	eventually(t, "node 1 returns offsets", func() bool { fetched, listed := codes(); return fetched == 0 && listed == 0 })
+	for _, id := range []int32{2, 3} {
+		_ = c.ports[id].Shutdown(t.Context())
+		c.nodes[id].stop()
+		delete(c.nodes, id)
+	}
+	if fetched, listed := codes(); fetched != kerr.NotCoordinator.Code || listed != kerr.NotLeaderForPartition.Code {
+		t.Errorf("OffsetFetch: %v, ListOffsets: %v", kerr.ErrorForCode(fetched), kerr.ErrorForCode(listed))
+	}
+}
