@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/datadir"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/peer"
 	"chronik.dev/chronik/broker/words"
 )
@@ -43,7 +45,7 @@ func (b *Broker) checkExcluded() error {
 	case !found:
 		return nil
 	}
-	if r := b.Image().Recovery; r != nil && marker.RecoveryEpoch > 0 && r.Epoch >= marker.RecoveryEpoch {
+	if marker.RecoveryEpoch > 0 && b.recoveryEpoch() >= marker.RecoveryEpoch {
 		return b.dir.ClearMarker(datadir.ExcludedFile)
 	}
 	return refusef("the node stopped itself: %s", marker.Reason)
@@ -205,4 +207,14 @@ func (b *Broker) checkRemoved(results []probed) error {
 func (b *Broker) holdsNoReplicas() bool {
 	entries, err := b.fs.ReadDir(b.dir.Path(datadir.TopicsDir))
 	return err == nil && len(entries) == 0
+}
+
+// unassignedReplicas lists the replicas on disk that the first metadata after a join assigns to other nodes. The node
+// has that metadata from one leader and nothing to check it against, so it quarantines them instead of deleting them.
+func (b *Broker) unassignedReplicas(image *metadata.Image) map[*partition.Log]bool {
+	found := map[*partition.Log]bool{}
+	for _, l := range b.logsWhere(func(key slot) bool { return b.joined && b.movedAway(image, key) }) {
+		found[l] = true
+	}
+	return found
 }

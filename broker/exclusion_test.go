@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -141,6 +142,43 @@ func TestOnePeerCannotRemoveMember(t *testing.T) {
 	if _ = n.checkRemoved([]probed{denial(1), denial(3)}); n.suspension() == nil {
 		t.Error("the member is not suspended although both other nodes deny its membership")
 	}
+}
+
+// A node that has its metadata from one leader only does not delete a replica that this metadata assigns elsewhere.
+func TestRejoinedNodeQuarantinesUnassignedReplica(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	m.spread("t")
+	disk := m.cut(3)
+	m.await("the replica assigned elsewhere", func() bool {
+		m.nodes[1].Reassign(t.Context(), []Reassignment{{TopicPartition: TopicPartition{"t", 0}, Replicas: []int32{1, 2}}})
+		return len(m.nodes[1].Image().Topics["t"].Partitions[0].Replicas) == 2
+	})
+	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
+		t.Fatal(err)
+	}
+	m.start(map[int32]*vfs.Mem{3: disk})
+	m.await("the replica closed", func() bool { return len(m.nodes[3].allLogs()) == 0 })
+	if !slices.ContainsFunc(disk.Files(), func(name string) bool {
+		return strings.Contains(name, datadir.QuarantineDir) && strings.Contains(name, "t-0") && strings.HasSuffix(name, ".log")
+	}) {
+		t.Errorf("the replica is not in quarantine/: %v", disk.Files())
+	}
+}
+
+// Markers from before a recovery do not keep a survivor of that recovery from starting.
+func TestRecoveryOverridesMarkers(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1)
+	n := m.nodes[1]
+	n.markRollback(errOldDisk, true)
+	_ = n.exclude(datadir.Exclusion{Reason: "dropped", RecoveryEpoch: 1})
+	id := [16]byte{1}
+	if _, err := n.commit(t.Context(), &metapb.RecoverGroup{Id: id[:], Dead: []int32{2}}); err != nil {
+		t.Fatal(err)
+	}
+	m.start(map[int32]*vfs.Mem{1: m.cut(1)})
 }
 
 // A single node accepts no metadata command on its peer port.

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"chronik.dev/chronik/broker/controller"
+	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/peer"
 	"chronik.dev/chronik/broker/peerpb"
 )
@@ -45,6 +46,9 @@ type probes struct {
 	suspended error             // why this member exchanges no Raft messages at all; nil normally
 	best      logEnd            // see resume; zero normally
 	lastWarn  string
+
+	unassigned  map[*partition.Log]bool // see unassignedReplicas; only the reconciler uses it
+	suspendedIn uint32                  // the recovery epoch in which an earlier process was suspended
 }
 
 // probed is the result of one probe.
@@ -66,6 +70,7 @@ func (b *Broker) startProbes(ctx context.Context) error {
 		}
 		return nil
 	}
+	b.liftAfterRecovery()
 	if b.suspension() == nil {
 		if err := b.probeRound(ctx, true); err != nil {
 			return err

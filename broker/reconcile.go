@@ -97,6 +97,9 @@ func (b *Broker) reconciler() {
 		if r := image.Brokers[b.nodeID]; !registered && (r == nil || r.Incarnation != b.process) {
 			continue
 		}
+		if !registered {
+			b.probes.unassigned = b.unassignedReplicas(image)
+		}
 		registered = true
 		marker.update(image)
 		failed := b.reconcile(before, image)
@@ -320,6 +323,9 @@ func (b *Broker) forget(key slot, l *partition.Log) {
 func (b *Broker) dropDeleted(image *metadata.Image) (report [][16]byte) {
 	failed := b.dropStopped(image)
 	for key, l := range b.logsWhere(func(key slot) bool { return image.Deleted[key.id] != nil || b.movedAway(image, key) }) {
+		if b.probes.unassigned[l] && image.Deleted[key.id] == nil {
+			continue // moveUnexplained keeps its records
+		}
 		dir, err := l.Drop(droppedAt(image, key.id))
 		if err != nil {
 			b.dropFailed(l.Name(), err)
@@ -405,7 +411,10 @@ func (b *Broker) movedAway(image *metadata.Image, key slot) bool {
 // moveUnexplained moves partitions aside whose topic the metadata neither have nor deleted. A deletion stays in the metadata until every replica has reported its drop, so
 // this is a partition of an old backup, or one that the cluster gave up while this node was away; its records may still be wanted.
 func (b *Broker) moveUnexplained(image *metadata.Image) {
-	for key, l := range b.logsWhere(func(key slot) bool { return image.TopicsByID[key.id] == nil && image.Deleted[key.id] == nil }) {
+	unexplained := func(key slot) bool {
+		return image.TopicsByID[key.id] == nil && image.Deleted[key.id] == nil || b.probes.unassigned[b.logs[key]] && b.movedAway(image, key)
+	}
+	for key, l := range b.logsWhere(unexplained) {
 		if err := b.moveAside(l, image); err != nil {
 			b.logger.Warn("a partition that the metadata does not explain could not be moved aside; it is tried again", "partition", l.Name(), "error", err)
 			b.again.Store(true)
@@ -423,6 +432,9 @@ func (b *Broker) moveAside(l *partition.Log, image *metadata.Image) error {
 		return err
 	}
 	why := fmt.Sprintf("the metadata up to index %d has neither topic %s of id %x nor a deletion of it", image.Index, id.Topic, id.ID)
+	if image.TopicsByID[id.ID] != nil {
+		why = "the node has joined its cluster again, and the metadata assigns this partition to other nodes"
+	}
 	to, err := b.dir.Quarantine(filepath.Join(datadir.TopicsDir, partition.DirName(id.Topic, id.Partition)), why)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // gone: an earlier try moved it
 		return err

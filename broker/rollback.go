@@ -54,14 +54,34 @@ func (b *Broker) loadRollback() {
 	}
 	b.oldDisk.Store(found)
 	if marker.Raft {
-		p.suspended = errors.New(marker.Reason)
+		p.suspended, p.suspendedIn = errors.New(marker.Reason), marker.RecoveryEpoch
 	}
+}
+
+// liftAfterRecovery ends a suspension from before a `chronik recover` that was applied to this directory.
+func (b *Broker) liftAfterRecovery() {
+	p := &b.probes
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.suspended != nil && b.recoveryEpoch() > p.suspendedIn {
+		b.markRollback(p.suspended, false)
+		p.suspended = nil
+	}
+}
+
+// recoveryEpoch counts the recoveries that the metadata has been through.
+func (b *Broker) recoveryEpoch() uint32 {
+	if r := b.Image().Recovery; r != nil {
+		return r.Epoch
+	}
+	return 0
 }
 
 // markRollback records a rollback for later processes. The node stops if it cannot.
 func (b *Broker) markRollback(why error, raft bool) {
 	b.oldDisk.Store(true)
-	if err := b.dir.SetMarker(datadir.RolledBackFile, datadir.Rollback{Reason: why.Error(), Raft: raft}); err != nil {
+	marker := datadir.Rollback{Reason: why.Error(), Raft: raft, RecoveryEpoch: b.recoveryEpoch()}
+	if err := b.dir.SetMarker(datadir.RolledBackFile, marker); err != nil {
 		b.fail(errors.Join(why, err))
 	}
 }

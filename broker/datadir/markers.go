@@ -39,6 +39,8 @@ type Member struct {
 type Rollback struct {
 	Reason string `json:"reason"`
 	Raft   bool   `json:"raft"` // raft/ is affected, so the member must not vote
+	// RecoveryEpoch is that of the metadata in raft/. A later recovery replaces raft/, which overrides Raft.
+	RecoveryEpoch uint32 `json:"recoveryEpoch,omitempty"`
 }
 
 // ReadMarker decodes a marker file of the directory at path into v, and reports whether the file exists.
