@@ -108,7 +108,7 @@ func (c *Coordinator) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) (group.
 		return invalid("RackId is empty")
 	case joins && req.RebalanceTimeoutMillis == -1:
 		return invalid("a member that joins must say its RebalanceTimeoutMs")
-	case joins && (req.Topics == nil || len(req.Topics) > 0):
+	case joins && len(req.Topics) > 0: // Kafka also rejects null, which is fatal to a librdkafka consumer that resubscribes
 		return invalid("a member that joins has no partitions: TopicPartitions must be empty")
 	case joins && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
 		return invalid("a member that joins must say what it subscribes: SubscribedTopicNames or SubscribedTopicRegex")
@@ -132,7 +132,7 @@ func beatOf(from Client, req *kmsg.ConsumerGroupHeartbeatRequest) group.Beat {
 	if len(b.ClientID) > maxMemberPrefix {
 		b.ClientID = b.ClientID[:maxMemberPrefix]
 	}
-	if req.Topics != nil {
+	if req.Topics != nil || req.MemberEpoch == 0 {
 		b.Owned = group.Assignment{}
 	}
 	for _, t := range req.Topics {

@@ -134,7 +134,6 @@ func (s *scenario) badBeats() {
 		"without a member":              func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.MemberID = "" },
 		"without a timeout":             func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 },
 		"without a subscription":        func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil },
-		"without partitions":            func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Topics = nil },
 		"with an empty rack":            func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = new(string) },
 		"with an empty instance":        func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = new(string) },
 		"with epoch -3":                 func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.MemberEpoch = -3 },
@@ -338,4 +337,21 @@ func consumerShown(resp kmsg.Response) (head string, parts []string) {
 		return offsetsShown(resp)
 	}
 	return head, parts
+}
+
+// TestJoinWithNullPartitions: a member may join, and join again, with null for the partitions that it owns.
+func TestJoinWithNullPartitions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(newMemory(), "group.consumer.assignment.interval.ms=0")
+		n.load(t)
+		defer n.Close()
+		n.topics, n.partitions = map[string][16]byte{"gt": {1}}, 3
+		c := &consumer{s: newScenario(func() target { return n.answer }), group: "g", id: "c"}
+		for range 2 {
+			r := c.joins("join", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Topics = nil })
+			if r.ErrorCode != 0 || r.Assignment == nil || len(r.Assignment.Topics) != 1 {
+				t.Fatalf("the response: %+v", r)
+			}
+		}
+	})
 }
