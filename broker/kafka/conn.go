@@ -49,6 +49,7 @@ type conn struct {
 	stripe   *stripe // counters
 	throttle throttle
 
+	oversized     int64           // of Server.oversized, by the request that is read or worked on
 	rejected      rejectedBatches // the reader's, see produceorder.go
 	leaseTimedOut time.Time       // when the reader last waited in vain for the node's lease
 
@@ -173,6 +174,7 @@ func (c *conn) read() error {
 			keeps, err = c.serve(*buf)
 		}
 		c.s.requests.adjust(-c.held)
+		c.releaseOversized()
 		if err = cmp.Or(err, c.leave); err != nil {
 			return err
 		}
@@ -261,60 +263,6 @@ func (c *conn) next(lost error) error {
 		return err
 	}
 	return c.unthrottled()
-}
-
-// body reads a frame that is not there yet, in chunks: memory is taken as the bytes come in, not as the peer announces them, and each
-// chunk has its time.
-func (c *conn) body(n int64) (buf *[]byte, held int64, err error) {
-	defer func() {
-		if err != nil {
-			c.s.requests.adjust(-held)
-			err = fmt.Errorf("a frame of %d bytes broke off: %w", n, err)
-		}
-	}()
-	have, first := int64(0), min(max(firstChunk, 2*c.lastBody), maxPooled)
-	if c.stranger() {
-		first = strangerBuffer
-	}
-	for have < n {
-		to := min(n, max(first, 2*have))
-		if n > smallFrame {
-			if err := c.reserve(to-held, held); err != nil {
-				return nil, held, err
-			}
-			held = to
-		}
-		var larger *[]byte
-		if to <= maxPooled {
-			larger = getFrame(int(to))
-		} else {
-			b := make([]byte, to)
-			larger = &b
-		}
-		if buf != nil {
-			copy(*larger, *buf)
-			putFrame(buf)
-		}
-		buf = larger
-		c.wait(time.Now().Add(c.s.opt.FrameTimeout + time.Duration((to-have)/(32<<10))*time.Second))
-		c.renew = time.Time{}
-		if _, err := io.ReadFull(c.br, (*buf)[have:]); err != nil {
-			return nil, held, err
-		}
-		have = to
-	}
-	c.lastBody = n
-	return buf, held, nil
-}
-
-// reserve waits for memory for a large request, not for ever: others may wait for what this one holds.
-func (c *conn) reserve(n, held int64) error {
-	ctx, cancel := context.WithTimeout(c.ctx, c.s.opt.FrameTimeout)
-	defer cancel()
-	if err := c.s.requests.take(ctx, n, held); err != nil {
-		return fmt.Errorf("no memory for a large request within %v (queued.max.request.bytes): %w", c.s.opt.FrameTimeout, err)
-	}
-	return nil
 }
 
 func (s *Server) isStopping() bool {

@@ -56,6 +56,7 @@ type fetcher struct {
 	due       time.Time
 	reserved  int64 // of the server's memory for fetched records
 	scarce    int64 // of what is kept for when that is spent
+	oversized int64 // of the memory for batches that exceed the consumer's limits
 	maxBytes  int
 	minBytes  int
 	committed bool            // the client reads committed records only

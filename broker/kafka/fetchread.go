@@ -50,12 +50,15 @@ func (w *fetcher) more(p *fetchPart, r *fetched) bool {
 			return false
 		}
 		room = min(room, scarceRead)
-		if want, alloc = int64(max(room, batch.HeaderSize)), nil; !w.takeScarce(want) {
+		if want, alloc = int64(max(room, batch.HeaderSize)), nil; !w.await(&w.c.s.scarce, want) {
 			return false
 		}
 	}
 	before := w.held
-	data, err := r.log.Read(partition.ReadRequest{Offset: r.next, UpTo: r.upTo, MaxBytes: max(room, 0), AtLeastOne: first, Alloc: alloc})
+	large := first && r.log.MaxBatchBytes() > maxPooled
+	data, err := r.log.Read(partition.ReadRequest{
+		Offset: r.next, UpTo: r.upTo, MaxBytes: max(room, 0), AtLeastOne: first && !large, Alloc: alloc,
+	})
 	if alloc == nil {
 		w.c.s.scarce.adjust(int64(len(data)) - want)
 		w.scarce += int64(len(data))
@@ -63,6 +66,9 @@ func (w *fetcher) more(p *fetchPart, r *fetched) bool {
 	} else {
 		w.c.s.fetches.adjust(w.held - before - want)
 		w.reserved += w.held - before
+	}
+	if large && err == nil && len(data) == 0 {
+		data, err = w.readOversized(r)
 	}
 	switch {
 	case err == nil && len(data) == 0:
@@ -81,6 +87,20 @@ func (w *fetcher) more(p *fetchPart, r *fetched) bool {
 	_ = batch.Each(data, func(h batch.Header, _ []byte) error { run.Add(&h); return nil }) // Read returns whole batches
 	w.took(r, piece{data: data}, run)
 	return true
+}
+
+// readOversized reads one batch that exceeds the consumer's limits. Its size is not known beforehand, so the memory
+// for the largest batch that the topic allows is reserved first. Without that memory in time, nothing is read.
+func (w *fetcher) readOversized(r *fetched) ([]byte, error) {
+	memory, most := &w.c.s.oversizedFetches, int64(r.log.MaxBatchBytes())
+	if !w.await(memory, most) {
+		return nil, nil
+	}
+	data, err := r.log.Read(partition.ReadRequest{Offset: r.next, UpTo: r.upTo, AtLeastOne: true})
+	memory.adjust(int64(len(data)) - most)
+	w.oversized += int64(len(data))
+	w.full = w.full || len(data) > 0 // others may need the memory before the fetch's time is over
+	return data, err
 }
 
 // moreOfFile goes on with batches that can be sent from their file, if there are such.
@@ -110,15 +130,15 @@ func (w *fetcher) took(r *fetched, p piece, run segment.Run) {
 // scarceRead is how much a fetch may read when the memory for fetched records is spent.
 const scarceRead = 64 << 10
 
-// takeScarce waits for a small piece of memory, not beyond the fetch's time or a second. Who reads slowly must not keep records from everyone.
-func (w *fetcher) takeScarce(n int64) bool {
+// await waits for a piece of memory, not beyond the fetch's time or a second. Who reads slowly must not keep records from everyone.
+func (w *fetcher) await(memory *budget, n int64) bool {
 	patience := time.Now().Add(time.Second)
 	if w.due.After(patience) {
 		patience = w.due
 	}
 	ctx, cancel := context.WithDeadline(w.c.ctx, patience)
 	defer cancel()
-	return w.c.s.scarce.take(ctx, n, 0) == nil
+	return memory.take(ctx, n, 0) == nil
 }
 
 // alloc makes memory for records.
@@ -138,6 +158,7 @@ func (w *fetcher) release() {
 	s := w.c.s
 	s.fetches.adjust(-w.reserved)
 	s.scarce.adjust(-w.scarce)
+	s.oversizedFetches.adjust(-w.oversized)
 	for _, b := range w.pooled {
 		putFrame(b)
 	}

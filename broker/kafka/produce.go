@@ -62,6 +62,9 @@ type leaderHint struct {
 // can notice.
 func produce(ca *call, body []byte) error {
 	req := &ca.c.produce
+	if len(body) > smallFrame {
+		defer func() { *req = kmsg.ProduceRequest{} }() // or the connection keeps the frame alive, outside of any budget
+	}
 	req.SetVersion(ca.version)
 	if err := req.UnsafeReadFrom(body); err != nil { // names alias the frame, which is reused: see producedTopic
 		return &parseError{request: ca.api.schema.name, field: "?", reason: err.Error()}

@@ -84,6 +84,9 @@ type Server struct {
 	cancel   context.CancelFunc
 	stopping chan struct{} // closed by Shutdown
 
+	oversized        budget // frames above maxPooled, which count in requests too; see framebody.go
+	oversizedFetches budget // fetched batches that exceed the consumer's limits, in topics that allow large ones
+
 	tries  tries
 	ruling atomic.Pointer[ruling]
 
@@ -114,6 +117,7 @@ func New(b *broker.Broker, o Options) *Server {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.requests.limit = max(b.Config().QueuedMaxRequestBytes(), 0)
+	s.oversized.limit, s.oversizedFetches.limit = (s.requests.limit+1)/2, o.FetchMemory
 	s.fetches.limit, s.scarce.limit = o.FetchMemory, o.FetchMemory/4
 	s.sending.limit = int64(min(max(o.Descriptors/64, 1), 1024))
 	s.sessions = newSessions(b.Config().FetchSessionSlots(), time.Now)
@@ -283,7 +287,8 @@ func (s *Server) Stats() Stats {
 	s.mu.Unlock()
 	st := Stats{
 		Connections: open, Accepted: s.accepted.Load(), Refused: s.refused.Load(), Malformed: s.malformed.Load(), RefusedLogins: s.refusedLogins.Load(),
-		RequestMemory: s.requests.inUse(), FetchMemory: s.fetches.inUse() + s.scarce.inUse(), Sessions: s.sessions.count(),
+		RequestMemory: s.requests.inUse(), Sessions: s.sessions.count(),
+		FetchMemory: s.fetches.inUse() + s.scarce.inUse() + s.oversizedFetches.inUse(),
 	}
 	st.RefusedBatch, st.Throttled = s.refusals.byName(), s.quotas.stats()
 	st.Requests, st.Latencies = s.counts()

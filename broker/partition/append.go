@@ -67,9 +67,10 @@ func (l *Log) append(records []byte, info AppendInfo, done func(Appended, error)
 		return err
 	}
 	if !info.Internal {
-		if err := l.env.Pool.wait(); err != nil {
+		if err := l.env.Pool.reserve(len(records)); err != nil {
 			return fmt.Errorf("append to %s: %w", l.name, err)
 		}
+		defer l.env.Pool.unreserve(len(records))
 	}
 	t := &ticket{result: Appended{AppendTime: -1}, done: done}
 	var frames [4]wal.Frame

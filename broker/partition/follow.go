@@ -48,9 +48,10 @@ func (l *Log) appendReplicated(x Excerpt, leaderEpoch int32, done func(end int64
 	if err != nil {
 		return err
 	}
-	if err := l.env.Pool.wait(); err != nil {
+	if err := l.env.Pool.reserve(len(x.Batches)); err != nil {
 		return err
 	}
+	defer l.env.Pool.unreserve(len(x.Batches))
 	now := l.env.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -280,6 +280,9 @@ func (l *Log) Name() string { return l.name }
 // Config returns the configuration in force.
 func (l *Log) Config() Config { return *l.cfg.Load() }
 
+// MaxBatchBytes returns the size of the largest batch that the log accepts.
+func (l *Log) MaxBatchBytes() int { return min(l.cfg.Load().MaxMessageBytes, wal.MaxPayload) }
+
 // SetConfig changes the configuration; the next append, roll, retention and compaction see it. A log that becomes Replicated keeps its high
 // watermark until Commit moves it, one that becomes the only copy commits what it has synced.
 func (l *Log) SetConfig(c Config) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // DefaultTailLimit is the memory that all tails of a node may hold.
@@ -20,6 +21,9 @@ const (
 //
 // Above half of the limit the flusher writes the chunks of the partitions with the oldest data until a quarter is left in memory. At the
 // limit appends wait, before they take any lock; appends of the node itself (AppendInfo.Internal) never wait.
+//
+// Oversized appends wait in a queue of their own until they fit into half of the limit, or are alone, and are flushed
+// as soon as they are synced. What one of them takes beyond that half does not make other appends wait.
 type Pool struct {
 	limit   int64
 	free    [8]sync.Pool // chunk buffers by size class: 4 KiB << n
@@ -27,12 +31,15 @@ type Pool struct {
 	stop    chan struct{}
 	stopped chan struct{}
 	stamps  atomic.Int64 // ages of chunks
-	over    atomic.Bool  // used is above half of the limit
+	over    atomic.Bool  // the flusher has work: used is above half of the limit, or a chunk is oversized
+	retry   *time.Timer  // see retryFlush
+	queue   sync.Mutex   // held by the oversized append that is next
 
 	mu      sync.Mutex
 	room    sync.Cond // on mu: used fell, noSpace changed, or the pool closed
 	used    int64
-	noSpace bool // the last flush ran into a full disk
+	large   int64 // of used, in oversized chunks and their reservations
+	noSpace bool  // the last flush ran into a full disk
 	closed  bool
 	logs    map[*Log]struct{}
 }
@@ -46,6 +53,7 @@ func NewPool(limit int64) *Pool {
 		limit: limit, kick: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{}), logs: map[*Log]struct{}{},
 	}
 	p.room.L = &p.mu
+	p.retry = time.AfterFunc(retryFlush, p.room.Broadcast)
 	go p.flusher()
 	return p
 }
@@ -84,19 +92,57 @@ func (p *Pool) remove(l *Log) {
 	p.mu.Unlock()
 }
 
-// wait blocks while the pool is full; ErrNoSpace if it is full because the disk is.
-func (p *Pool) wait() error {
+// oversized says whether an append or a chunk of this size is oversized.
+func (p *Pool) oversized(size int) bool { return int64(size) > max(p.limit/16, 2<<20) }
+
+// reserve blocks until the pool has room for an append of size bytes; ErrNoSpace if it is full because the disk is.
+// The size of a large append counts until unreserve, so that all waiting appends are not admitted to the same room.
+func (p *Pool) reserve(size int) error {
+	oversized := p.oversized(size)
+	if oversized {
+		p.queue.Lock()
+		defer p.queue.Unlock()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.used >= p.limit && !p.closed {
+	for !p.closed && (p.used-max(p.large-p.limit/2, 0) >= p.limit ||
+		oversized && p.large > 0 && p.large+int64(size) > p.limit/2) {
+		p.poke() // also on a full disk: somebody may have made room
 		if p.noSpace {
-			p.poke() // try again: somebody may have made room
 			return ErrNoSpace
 		}
-		p.poke()
 		p.room.Wait()
 	}
+	if size > maxChunk {
+		p.count(size, 1)
+	}
 	return nil
+}
+
+// unreserve ends a reservation: the append has its chunk, or has failed.
+func (p *Pool) unreserve(size int) {
+	if size > maxChunk {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.count(size, -1)
+		p.room.Broadcast()
+	}
+}
+
+// count adds (sign 1) or subtracts (-1) a chunk or a reservation. mu is held.
+func (p *Pool) count(size int, sign int64) {
+	p.used += sign * int64(size)
+	if p.oversized(size) {
+		p.large += sign * int64(size)
+	}
+	p.over.Store(p.used > p.limit/2 || p.large > 0)
+}
+
+// relieved says whether the flusher has freed enough.
+func (p *Pool) relieved() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used <= p.limit/4 && p.large == 0
 }
 
 // poke wakes the flusher.
@@ -132,8 +178,7 @@ func (p *Pool) take(size int) []byte {
 		b = make([]byte, 0, size)
 	}
 	p.mu.Lock()
-	p.used += int64(cap(b))
-	p.over.Store(p.used > p.limit/2)
+	p.count(cap(b), 1)
 	p.mu.Unlock()
 	return b
 }
@@ -141,8 +186,7 @@ func (p *Pool) take(size int) []byte {
 // give takes a buffer back.
 func (p *Pool) give(b []byte) {
 	p.mu.Lock()
-	p.used -= int64(cap(b))
-	p.over.Store(p.used > p.limit/2)
+	p.count(cap(b), -1)
 	p.room.Broadcast()
 	p.mu.Unlock()
 	if class := sizeClass(cap(b)); class < len(p.free) && cap(b) == minChunk<<class {
@@ -187,7 +231,7 @@ func (p *Pool) relieve() {
 	slices.SortFunc(old, func(a, b candidate) int { return cmp.Compare(a.age, b.age) })
 	noSpace := false
 	for _, c := range old {
-		if p.Used() <= p.limit/4 {
+		if p.relieved() {
 			break
 		}
 		select {
@@ -198,10 +242,16 @@ func (p *Pool) relieve() {
 		noSpace = isNoSpace(c.log.Flush()) || noSpace
 	}
 	p.mu.Lock()
-	p.noSpace = noSpace
-	p.room.Broadcast()
-	p.mu.Unlock()
+	defer p.mu.Unlock()
+	if p.noSpace = noSpace; noSpace {
+		p.room.Broadcast()
+	} else {
+		p.retry.Reset(retryFlush) // waking the waiters at once would spin until the journal has synced
+	}
 }
+
+// retryFlush is how soon appends that are still waiting after a flush ask for another one.
+const retryFlush = 5 * time.Millisecond
 
 // chunk is a piece of a tail: whole batches, back to back, of one segment.
 type chunk struct {
