@@ -1,0 +1,50 @@
+package coordinator
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/group"
+	"chronik.dev/chronik/broker/txn"
+)
+
+// TestPendingMarkers: while markers are outstanding, the next transaction gets CONCURRENT_TRANSACTIONS. A new
+// coordinator sends them again under its leader epoch, and stops coordinating when a partition fences it.
+func TestPendingMarkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type request struct {
+			Marks
+			done func([]txn.Partition, bool)
+		}
+		store, cfg, requests := newMemory(), config.New(), make(chan request, 1)
+		c := NewTransactions(TransactionOptions{
+			Store: store, Config: func() *config.Config { return cfg },
+			NewID:  func(context.Context) (int64, error) { return 7, nil },
+			Orders: func(txn.Partition) bool { return false },
+			Mark:   func(m Marks, done func([]txn.Partition, bool)) { requests <- request{m, done} },
+		})
+		defer c.Close()
+		shard := Partition("x", store.count)
+		c.Load(shard, 0)
+		synctest.Wait()
+		p := begin(c, "x").Producer
+		enlist(c, "x", p)
+		p = finish(c, "x", p, true).Producer
+		first := <-requests
+		if code := enlist(c, "x", p); code != txn.ConcurrentTransactions {
+			t.Errorf("before the markers are written: code %d", code)
+		}
+		c.Load(shard, 1)
+		second := <-requests
+		if second.CoordinatorEpoch != 1 || !second.Commit || second.Producer != p || second.Attempt <= first.Attempt {
+			t.Errorf("after a reload: %+v, before it: %+v", second.Marks, first.Marks)
+		}
+		second.done(second.Partitions, true)
+		synctest.Wait()
+		if code := enlist(c, "x", p); code != txn.Code(group.NotCoordinator) {
+			t.Errorf("after a partition has fenced the coordinator: code %d", code)
+		}
+	})
+}
