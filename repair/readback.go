@@ -1,14 +1,7 @@
 package repair
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/partition"
@@ -17,21 +10,15 @@ import (
 	"chronik.dev/chronik/broker/wal"
 )
 
-// heldFile is a file of frames that a start copied out of the journal for a partition that it stopped.
-type heldFile struct {
-	path  string
-	first wal.LSN
-}
-
 // readBack lets a recovery apply the frames that were held for stopped partitions before the journal's own. It returns the files by partition. They go once
 // the partition serves again; so one that is there is wanted, also where the checkpoint that said so is lost.
-func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]heldFile, error) {
-	read := map[recovery.Key][]heldFile{}
+func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]recovery.HeldFile, error) {
+	read := map[recovery.Key][]recovery.HeldFile{}
 	for k, h := range s.Partitions {
 		if h.Dropped || h.State.Held == 0 && (s.File != nil || h.Adopted == nil) {
 			continue
 		}
-		files, err := heldFiles(o, h)
+		files, err := recovery.HeldFiles(o.FS, o.Dir, partition.Identity{Topic: h.Topic(), ID: h.ID, Partition: h.Partition})
 		if err != nil {
 			return nil, fmt.Errorf("recover %s: %w", o.Dir, err)
 		}
@@ -42,7 +29,7 @@ func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]heldFi
 		case len(files) == 0:
 			continue
 		default:
-			from.LSN = min(from.LSN, max(files[0].first, 1)-1)
+			from.LSN = min(from.LSN, max(files[0].First, 1)-1)
 		}
 		h.Held = &recovery.HeldFrames{State: from, UpTo: upTo, Frames: func(apply func(*wal.Frame) error, missing func(string)) error {
 			return readFrames(o, h.Key, files, upTo, apply, missing)
@@ -63,9 +50,9 @@ func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]heldFi
 }
 
 // readFrames reads the frames of a partition up to an LSN, 0 for all.
-func readFrames(o recovery.Options, k recovery.Key, files []heldFile, upTo wal.LSN, apply func(*wal.Frame) error, missing func(string)) error {
+func readFrames(o recovery.Options, k recovery.Key, files []recovery.HeldFile, upTo wal.LSN, apply func(*wal.Frame) error, missing func(string)) error {
 	for _, file := range files {
-		b, err := vfs.ReadFile(o.FS, file.path, recovery.MaxHeldFile)
+		b, err := vfs.ReadFile(o.FS, file.Path, recovery.MaxHeldFile)
 		if err != nil {
 			return fmt.Errorf("recover %s: %w", o.Dir, err)
 		}
@@ -80,28 +67,8 @@ func readFrames(o recovery.Options, k recovery.Key, files []heldFile, upTo wal.L
 			return failure
 		}
 		if damage != nil {
-			missing(fmt.Sprintf("%s/%s: %v", datadir.EvidenceDir, base(file.path), damage))
+			missing(fmt.Sprintf("%s/%s: %v", datadir.EvidenceDir, base(file.Path), damage))
 		}
 	}
 	return nil
-}
-
-// heldFiles lists the files of held frames of a partition, in the order of their frames.
-func heldFiles(o recovery.Options, h *recovery.History) ([]heldFile, error) {
-	dir := filepath.Join(o.Dir, datadir.EvidenceDir)
-	infos, err := o.FS.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	var files []heldFile
-	prefix := fmt.Sprintf("held.%s.%x.", partition.DirName(h.Topic(), h.Partition), h.ID[:4])
-	for _, info := range infos {
-		rest, ok := strings.CutPrefix(info.Name(), prefix)
-		number, _, _ := strings.Cut(rest, ".")
-		if first, err := strconv.ParseUint(number, 10, 64); ok && err == nil && !strings.HasSuffix(rest, vfs.TempSuffix) {
-			files = append(files, heldFile{filepath.Join(dir, info.Name()), wal.LSN(first)})
-		}
-	}
-	slices.SortFunc(files, func(a, b heldFile) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.path, b.path)) })
-	return files, nil
 }

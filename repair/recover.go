@@ -52,7 +52,7 @@ func GiveUp(o recovery.Options, list []Known, renewed string) (*recovery.Result,
 	}
 	for _, files := range held {
 		for _, f := range files {
-			if err := o.FS.Remove(f.path); err != nil {
+			if err := o.FS.Remove(f.Path); err != nil {
 				return nil, fmt.Errorf("recover %s: %w", o.Dir, err)
 			}
 		}

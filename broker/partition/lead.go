@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"fmt"
 	"slices"
 
 	"chronik.dev/chronik/broker/batch"
@@ -11,9 +12,14 @@ import (
 func (l *Log) ReadExcerpt(from int64, maxBytes int) (Excerpt, error) {
 	for {
 		l.mu.Lock()
-		end, epochs, generation := l.end, l.epochs, l.generation
+		start, end, epochs, generation := l.logStart, l.end, l.epochs, l.generation
 		l.mu.Unlock()
-		batches, err := l.Read(ReadRequest{Offset: from, UpTo: end, MaxBytes: maxBytes, AtLeastOne: true, Unsynced: true})
+		r := ReadRequest{Offset: max(from, start), UpTo: end, MaxBytes: maxBytes, AtLeastOne: true, Unsynced: true}
+		batches, err := l.Read(r)
+		if err == nil && from < start && firstOffset(batches, start) != from {
+			// Below the log start only the batch that holds the log start can be read.
+			err = fmt.Errorf("read %s at %d, the log starts at %d: %w", l.name, from, start, ErrOffsetOutOfRange)
+		}
 		if err != nil || from == end {
 			return Excerpt{}, err
 		}
@@ -35,6 +41,35 @@ func (l *Log) ReadExcerpt(from int64, maxBytes int) (Excerpt, error) {
 			}
 		}
 		return x, nil
+	}
+}
+
+// FirstBatch returns the log start, and the first offset of the batch that holds it. The two differ when DeleteRecords
+// has ended inside a batch.
+func (l *Log) FirstBatch() (logStart, batchStart int64, err error) {
+	ends := l.Ends()
+	if ends.Start == 0 {
+		return 0, 0, nil
+	}
+	raw, err := l.Read(ReadRequest{Offset: ends.Start, UpTo: ends.End, MaxBytes: 1, AtLeastOne: true, Unsynced: true})
+	return ends.Start, min(firstOffset(raw, ends.Start), ends.Start), err
+}
+
+// firstOffset returns the base offset of the first of some batches, or none if there are no batches.
+func firstOffset(batches []byte, none int64) int64 {
+	if h, err := batch.Parse(batches); err == nil {
+		return h.BaseOffset
+	}
+	return none
+}
+
+// ResetEpoch makes the log follow in a leader epoch below the highest that it has seen. That happens when the metadata
+// was restored from an older backup than this log. The log must already be a prefix of the leader's.
+func (l *Log) ResetEpoch(epoch int32) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if epoch < l.epoch {
+		l.epoch, l.follows, l.leadsFrom = epoch, true, epoch+1
 	}
 }
 

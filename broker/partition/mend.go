@@ -40,20 +40,21 @@ type MendOptions struct {
 
 // Mended says what Mend found and did.
 type Mended struct {
-	Kept   []string // where the damaged files are, relative to the data directory
-	Copied []Lost   // offsets that were copied
-	Bytes  int64    // of them
-	Afresh bool     // nothing of the log could be used: it begins empty, and follows from the leader's log start on
+	Kept    []string // where the damaged files are, relative to the data directory
+	Copied  []Lost   // offsets that were copied
+	Bytes   int64    // of them
+	Rebuilt bool     // the log was assembled from several replicas
+	Lost    []Lost   // offsets that no replica had, and that an operator has given up
+	Afresh  bool     // nothing of the log could be used: it begins empty, and follows from the leader's log start on
 }
 
 // Mend makes the files of a stopped partition a copy of the leader's log as far as they go, and returns the State to open them at. What is whole stays. Of a
 // damaged or missing segment the part from the first damage on is copied from the source; behind the last whole batch of the newest one the log ends, and
-// goes on by following. Where it stops being a copy of the leader's, it ends too. It may be interrupted anywhere and begun again. A compacted topic is copied anew: nobody knows which records a damaged
-// segment had replaced.
+// goes on by following. Where it stops being a copy of the leader's, it ends too. It may be interrupted anywhere and begun again. Of a compacted topic nothing is used, because
+// it is unknown which records a damaged segment had replaced: Rebuild is the way to repair one without that loss.
 func Mend(env *Env, id Identity, cfg Config, o MendOptions) (State, Mended, error) {
 	name := DirName(id.Topic, id.Partition)
-	m := &mender{env: env, cfg: cfg, o: o, dir: filepath.Join(env.Dir, name), st: State{Identity: id, Dir: name, Epoch: -1}}
-	m.sums = newSums(env.FS, m.dir)
+	m := newMender(env, id, cfg, o)
 	err := errAfresh
 	if !o.Afresh && !cfg.Compact {
 		err = m.mend()
@@ -86,6 +87,13 @@ type mender struct {
 	still  bool             // it does not end yet: the damaged one, whose place it takes, is still read
 	st     State            // the new log
 	done   Mended
+}
+
+func newMender(env *Env, id Identity, cfg Config, o MendOptions) *mender {
+	name := DirName(id.Topic, id.Partition)
+	m := &mender{env: env, cfg: cfg, o: o, dir: filepath.Join(env.Dir, name)}
+	m.st, m.sums = State{Identity: id, Dir: name, Epoch: -1}, newSums(env.FS, m.dir)
+	return m
 }
 
 func (m *mender) mend() error {

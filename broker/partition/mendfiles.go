@@ -16,9 +16,11 @@ import (
 // remnant is what is good at the front of a segment's file.
 type remnant struct {
 	base   int64 // offset in its name
+	first  int64 // of the first good batch
 	end    int64 // after the last good batch
 	size   int64 // of the good batches
 	whole  bool  // the file holds nothing else, and the next segment goes on
+	intact bool  // the file holds nothing else
 	unread bool  // the disk does not give the rest
 	bare   bool  // chronik.sums does not cover all of it
 	later  []run // good batches behind damage
@@ -60,7 +62,7 @@ func (m *mender) look() ([]remnant, error) {
 	var have []remnant
 	for _, info := range infos {
 		if kind, base, ok := segment.ParseName(info.Name()); ok && kind == segment.Log {
-			have = append(have, remnant{base: base, end: base, size: info.Size()})
+			have = append(have, remnant{base: base, first: base, end: base, size: info.Size()})
 		}
 	}
 	slices.SortFunc(have, func(a, b remnant) int { return int(min(max(a.base-b.base, -1), 1)) })
@@ -91,22 +93,25 @@ func (m *mender) read(r *remnant, epoch int32) (int32, error) {
 	defer f.Close()
 	before := epoch
 	err = segment.Scan(f, path, r.base, 0, size, func(pos int64, h batch.Header, raw []byte) error {
-		if r.size > 0 && h.BaseOffset != r.end || h.LeaderEpoch < epoch || h.LeaderEpoch > m.o.Epoch {
+		if r.size > 0 && h.BaseOffset != r.end && !m.cfg.Compact || h.LeaderEpoch < epoch || h.LeaderEpoch > m.o.Epoch {
 			return errNoBatch
 		}
 		if h.LeaderEpoch > epoch || len(r.epochs) == 0 {
 			r.epochs = append(r.epochs, EpochEntry{Epoch: h.LeaderEpoch, Start: h.BaseOffset})
+		}
+		if r.size == 0 {
+			r.first = h.BaseOffset
 		}
 		r.end, r.size, epoch = h.LastOffset()+1, pos+int64(len(raw)), h.LeaderEpoch
 		return nil
 	})
 	ends := err == nil || r.size >= covered && segment.RoomAt(f, r.size, size) == r.size
 	if differs && (ends || errors.Is(err, errNoBatch)) { // no other checksum covers offsets and leader epochs: any batch may be the wrong one
-		*r = remnant{base: r.base, end: r.base}
+		*r = remnant{base: r.base, first: r.base, end: r.base}
 		return before, nil
 	}
 	var bad *segment.Error
-	r.whole = err == nil
+	r.whole, r.intact = err == nil, ends
 	r.unread = err != nil && !errors.As(err, &bad) && !errors.Is(err, errNoBatch)
 	if errors.As(err, &bad) {
 		epoch, err = m.readOn(r, epoch)
@@ -123,7 +128,7 @@ func (m *mender) readOn(r *remnant, epoch int32) (int32, error) {
 			return nil
 		}
 		n := len(r.later) - 1
-		if n < 0 || r.later[n].end != h.BaseOffset || r.later[n].pos+r.later[n].size != pos {
+		if n < 0 || r.later[n].end != h.BaseOffset && !m.cfg.Compact || r.later[n].pos+r.later[n].size != pos {
 			r.later, n = append(r.later, run{first: h.BaseOffset, pos: pos}), n+1
 		}
 		if h.LeaderEpoch > epoch {

@@ -40,16 +40,16 @@ func (c *Checkpointer) Reopen(old *Log, st State, cfg Config, save func(name, fi
 	return l, nil
 }
 
-// Segments returns those that the last checkpoint lists of a partition.
-func (c *Checkpointer) Segments(id [16]byte, partition int32) []SegmentState {
+// State returns a partition as the last checkpoint lists it; ok is false if it does not.
+func (c *Checkpointer) State(id [16]byte, partition int32) (st State, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, s := range append(slices.Clone(c.held), c.last.Partitions...) {
+	for _, s := range slices.Concat(c.held, c.last.Partitions) {
 		if s.ID == id && s.Partition == partition {
-			return s.Segments
+			return s, true
 		}
 	}
-	return nil
+	return State{}, false
 }
 
 // Lists says whether the last checkpoint has a partition as one that serves, and as it was opened last. With an older one, a start would replay what the log got before it was stopped,

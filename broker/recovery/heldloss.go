@@ -14,6 +14,7 @@ import (
 const (
 	lostInJournal = "offsets %d to %d are damaged in the journal and not in the partition log"
 	lostLater     = "; more is damaged in the journal, up to offset "
+	unnamedLoss   = "no later frame proves where this partition ends"
 )
 
 // nameLaterLoss adds to the reason of a partition that this start stops how far the lost frames go that it did not come to.
@@ -29,20 +30,25 @@ func (p *part) nameLaterLoss() {
 	}
 }
 
+// lostOffsets returns the offsets that the reason of a held partition names as lost in the WAL.
+func lostOffsets(reason string) (first, last int64, ok bool) {
+	_, err := fmt.Sscanf(reason, lostInJournal, &first, &last)
+	if _, later, ok := strings.Cut(reason, lostLater); ok {
+		_, err = fmt.Sscan(later, &last)
+	}
+	return first, last, err == nil
+}
+
 // passHeldLoss deals with what an earlier start found lost behind the last frame that it held.
 func (r *run) passHeldLoss(p *part) error {
 	if p.Held == nil || p.cut || p.uncertain != "" {
 		return nil
 	}
-	var first, last int64
-	_, err := fmt.Sscanf(p.State.HeldReason, lostInJournal, &first, &last)
-	if _, later, ok := strings.Cut(p.State.HeldReason, lostLater); ok {
-		_, err = fmt.Sscan(later, &last)
-	}
+	first, last, lost := lostOffsets(p.State.HeldReason)
 	for _, g := range p.givenUp {
 		first = max(first, g.Last+1)
 	}
-	if err != nil || first > last {
+	if !lost || first > last {
 		return nil // it was stopped for something else, or they are given up already
 	}
 	return r.passLostBatch(p, Loss{wal.Identity{Type: wal.Batch, LSN: p.held, First: first, Last: last, Length: -1}, finding.Corrupt})

@@ -309,8 +309,8 @@ func (r *run) passUnnamed(p *part) error {
 			return nil
 		}
 		if u.Verdict == finding.Corrupt {
-			p.stopped = fmt.Errorf("the journal lost frames at %s byte %d that nothing names; no later frame proves where this partition ends (offset %d)",
-				u.File, u.Offset, p.replay.End())
+			p.stopped = fmt.Errorf("the journal lost frames at %s byte %d that nothing names; %s (offset %d)",
+				u.File, u.Offset, unnamedLoss, p.replay.End())
 			return nil
 		}
 		p.blind = true
