@@ -95,6 +95,7 @@ type Broker struct {
 	groups       *coordinator.Coordinator
 	transactions *coordinator.Transactions
 	replicas     *replica.Manager                  // nil without a network
+	offline      *offlineLogs                      // nil without a network
 	controller   *controller.Controller            // nil where the node is alone
 	keeper       atomic.Pointer[controller.Keeper] // of the lease; nil where the node is alone, and until it is registered
 	extents      controller.Memory                 // of the other nodes

@@ -93,7 +93,7 @@ func (b *Broker) boot(o recovery.Options) (*recovery.Result, error) {
 		}
 		return result, errors.Join(err, listErr)
 	}
-	kept, renewErr := recovery.Renew(o, list, err.Error())
+	kept, renewErr := recovery.Renew(o, list, "the WAL of this node was lost or unusable, and was replaced by an empty one")
 	if renewErr != nil {
 		return result, errors.Join(err, renewErr)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ import (
 
 // A partition that is damaged here and has other replicas mends itself. It is stopped; this node reports it when it registers, which takes it out of the in-sync set
 // and, if it led, lets another replica lead; then it gets from that one what its files lack, is opened again, follows, and enters the in-sync set as any
-// replica that was away. Without an undamaged replica that leads, nothing is changed.
+// replica that was away. rebuild.go has what happens when no undamaged replica leads.
 
 // mendInterval is how often the node looks for partitions to mend.
 const mendInterval = 500 * time.Millisecond
@@ -47,24 +48,7 @@ func (b *Broker) mending() {
 			b.stopHurt() // at once: a leader soon takes a follower back that keeps up
 			continue
 		}
-		var mended []returned
-		for _, w := range list {
-			f := failed[w.slot]
-			if f == nil {
-				f = &failure{}
-				failed[w.slot] = f
-			}
-			if time.Now().Before(f.next) {
-				continue
-			}
-			r, err := b.mend(w, f.here > 1)
-			if err != nil {
-				b.mendFailed(w, f, err)
-				continue
-			}
-			delete(failed, w.slot)
-			mended = append(mended, r)
-		}
+		mended := b.repairAll(list, failed)
 		if err := b.bringBack(mended); err != nil {
 			return
 		}
@@ -75,11 +59,53 @@ func (b *Broker) mending() {
 	}
 }
 
+// repairAll makes one attempt at each offline replica that is due.
+func (b *Broker) repairAll(list []wounded, failed map[slot]*failure) (repaired []returned) {
+	var due []replica.ID
+	for _, w := range list {
+		if f := failed[w.slot]; f == nil {
+			failed[w.slot] = &failure{leaderEpoch: w.LeaderEpoch}
+		} else if f.leaderEpoch != w.LeaderEpoch {
+			f.leaderEpoch, f.next = w.LeaderEpoch, time.Time{} // another leader may be able to help at once
+		}
+		if !time.Now().Before(failed[w.slot].next) {
+			due = append(due, w.replicaID())
+		}
+	}
+	if len(due) == 0 {
+		return nil
+	}
+	others, asked := b.replicas.Describe(b.draining, due), time.Now()
+	for _, w := range list {
+		id, f := w.replicaID(), failed[w.slot]
+		if asked.Before(f.next) {
+			continue
+		}
+		if time.Since(asked) > mendInterval { // the repairs before this one have taken their time
+			others[id] = b.replicas.Describe(b.draining, []replica.ID{id})[id]
+		}
+		switch r, err := b.mend(w, f, others[id]); {
+		case errors.Is(err, errWaiting):
+		case err != nil:
+			b.mendFailed(w, f, err)
+		default:
+			delete(failed, w.slot)
+			repaired = append(repaired, r)
+		}
+	}
+	return repaired
+}
+
 // failure is what became of earlier tries to mend a partition.
 type failure struct {
 	tries int
 	here  int // not for want of the leader: what is here is in the way, and the log begins afresh
 	next  time.Time
+
+	leaderEpoch int32               // of the last attempt
+	gap         *partition.GapError // what the last attempt to assemble the log could not find
+	searched    []int32             // the replicas that it was not found on
+	reported    bool                // the incident log says that the leader is offline too
 }
 
 // maxMendWait bounds the time between two tries.
@@ -113,15 +139,26 @@ type returned struct {
 	wounded
 	why  string // it was stopped
 	log  *partition.Log
-	end  int64 // when it was opened
-	size int64
-	done partition.Mended
+	size int64 // when it was opened
+	restored
 }
 
 // setAside takes partitions that stopped while the node ran out of the open ones, if there are other replicas.
 func (b *Broker) setAside() {
-	for key, l := range b.logsWhere(func(slot) bool { return true }) {
-		if why := l.Stopped(); l.Config().Replicated && errors.Is(why, partition.ErrStopped) && b.Err() == nil {
+	logs := b.logsWhere(func(slot) bool { return true })
+	maps.DeleteFunc(logs, func(_ slot, l *partition.Log) bool {
+		return !l.Config().Replicated || !errors.Is(l.Stopped(), partition.ErrStopped)
+	})
+	if len(logs) == 0 || b.Err() != nil {
+		return
+	}
+	// The checkpoint copies the records that only the WAL has of these partitions to evidence/, where a repair finds them.
+	if err := b.checkpoint(); err != nil && !errors.Is(err, partition.ErrNoSpace) {
+		b.fail(err)
+		return
+	}
+	for key, l := range logs {
+		if why := l.Stopped(); errors.Is(why, partition.ErrStopped) {
 			b.forget(key, l)
 			b.logsMu.Lock()
 			b.stopped[key], b.broken[key] = why.Error(), l
@@ -133,7 +170,7 @@ func (b *Broker) setAside() {
 	}
 }
 
-// wounded lists the partitions that are stopped here while another replica leads. unknown says that the cluster may still count on one of them: until this node has
+// wounded lists the partitions that are stopped here and have a leader. unknown says that the cluster may still count on one of them: until this node has
 // registered after the stop, a leader can take into the in-sync set what it had synced before, and mending may cut that off.
 func (b *Broker) wounded() (list []wounded, unknown bool) {
 	image := b.Image()
@@ -147,6 +184,8 @@ func (b *Broker) wounded() (list []wounded, unknown bool) {
 		}
 		p := &t.Partitions[key.partition]
 		switch {
+		case p.Leader == b.nodeID && len(p.Replicas) > 1:
+			list = append(list, wounded{key, partition.DirName(t.Name, key.partition), t, p})
 		case slices.Contains(p.ISR, b.nodeID):
 			unknown = unknown || b.othersInSync(image, p)
 		case me == nil || b.broken[key] != nil && me.Epoch <= b.stoppedIn[key]:
@@ -158,18 +197,10 @@ func (b *Broker) wounded() (list []wounded, unknown bool) {
 	return list, unknown
 }
 
-// mend gets what a partition lacks from its leader and opens it again.
-func (b *Broker) mend(w wounded, afresh bool) (returned, error) {
+// mend gets what a partition lacks from the other replicas and opens it again.
+func (b *Broker) mend(w wounded, f *failure, others []replica.Summary) (returned, error) {
 	ctx, cancel := context.WithCancel(b.draining)
 	defer cancel()
-	loan, err := b.replicas.Borrow(ctx, replica.ID{Topic: w.id, Partition: w.partition}, w.Leader, w.LeaderEpoch)
-	if err != nil {
-		return returned{}, err
-	}
-	defer loan.Close()
-	cfg := b.logConfig(w.topic)
-	cfg.Replicated = true
-	id := partition.Identity{Topic: w.topic.Name, ID: w.id, Partition: w.partition, RaftIndex: w.Index}
 	b.logsMu.RLock()
 	old, why := b.broken[w.slot], b.stopped[w.slot]
 	b.logsMu.RUnlock()
@@ -178,19 +209,17 @@ func (b *Broker) mend(w wounded, afresh bool) (returned, error) {
 			b.logger.Info("closing a damaged partition", "partition", w.name, "error", err)
 		}
 	}
-	st, done, err := partition.Mend(b.env, id, cfg, partition.MendOptions{
-		Source: loan, Epoch: w.LeaderEpoch, Was: b.checkpointer.Segments(w.id, w.partition), Afresh: afresh, Keep: b.dir.Quarantine,
-	})
+	r, err := b.restore(ctx, w, f, others)
 	if err != nil {
 		return returned{}, err
 	}
-	l, err := b.checkpointer.Reopen(old, st, cfg, func(name, file string, offset, length int64) (string, error) {
+	l, err := b.checkpointer.Reopen(old, r.state, b.replicaConfig(w), func(name, file string, offset, length int64) (string, error) {
 		return datadir.EvidenceRange(b.fs, b.dir.Path(), name, file, offset, length)
 	})
 	if err != nil {
 		return returned{}, err
 	}
-	return returned{w, why, l, st.End, l.Size(), done}, nil
+	return returned{w, why, l, l.Size(), r}, nil
 }
 
 // bringBack lets mended partitions follow, once a checkpoint lists them: a start must know of them before anything is acknowledged.
@@ -216,10 +245,14 @@ func (b *Broker) bringBack(mended []returned) error {
 	}
 	b.logsMu.Unlock()
 	for _, r := range mended {
-		b.reportMended(r.wounded, r.why, r.end, &r.done)
+		b.offline.forget(r.slot)
+		b.replicas.Unblock(r.replicaID())
+		b.reportMended(r.wounded, r.why, r.state.End, &r.done)
+		b.reportLoss(r)
 	}
 	if len(mended) > 0 {
 		b.machine.wake()
+		b.wantEpoch() // a leader that was repaired appends in a new leader epoch only
 	}
 	return nil
 }
@@ -227,6 +260,9 @@ func (b *Broker) bringBack(mended []returned) error {
 // reportMended says in log and ledger what was found, what was copied, and where the damaged files are.
 func (b *Broker) reportMended(w wounded, why string, end int64, done *partition.Mended) {
 	what := fmt.Sprintf("%d bytes were copied from node %d", done.Bytes, w.Leader)
+	if done.Rebuilt {
+		what = fmt.Sprintf("%d bytes were assembled from its replicas", done.Bytes)
+	}
 	for _, r := range done.Copied {
 		what += fmt.Sprintf(", offsets %d to %d", r.First, r.Last)
 	}
@@ -243,8 +279,14 @@ func (b *Broker) reportMended(w wounded, why string, end int64, done *partition.
 		i.Next = "ls -l " + words.Quote(b.dir.Path(filepath.Dir(done.Kept[0])))
 	}
 	b.logger.Warn("a damaged partition is mended", "partition", w.name, "leader", w.Leader, "cause", why, "copied", done.Bytes, "afresh", done.Afresh, "follows_from", end, "kept", done.Kept)
-	if _, err := b.dir.Report(i); err != nil {
-		b.logger.Error("the incident ledger cannot be written", "error", err)
+	b.recordIncident(i)
+}
+
+// reportLoss records the offsets that an operator gave up so that a partition could be repaired.
+func (b *Broker) reportLoss(r returned) {
+	for _, lost := range r.done.Lost {
+		what := fmt.Sprintf("offsets %d to %d, which no replica had", lost.First, lost.Last)
+		b.recordLoss(r.topic, r.partition, lost, what)
 	}
 }
 

@@ -96,6 +96,8 @@ func (b *Broker) led(t *metadata.Topic, number int32) (LeaderLog, error) {
 	switch {
 	case l == nil:
 		return LeaderLog{}, b.closed(t, number)
+	case len(p.Replicas) > 1 && b.replicas != nil && !b.replicas.Serves(key.replicaID(), l):
+		return LeaderLog{}, unheard(kerr.NotLeaderForPartition, "%s is comparing its log with the other replicas", l.Name())
 	case len(p.Replicas) > 1:
 		return LeaderLog{l, p.LeaderEpoch, true}, nil
 	}

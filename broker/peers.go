@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metapb"
+	"chronik.dev/chronik/broker/partition"
 	"chronik.dev/chronik/broker/peer"
 	"chronik.dev/chronik/broker/peerpb"
 	"chronik.dev/chronik/broker/replica"
@@ -150,6 +151,7 @@ func (b *Broker) startReplicas() {
 	if b.network == nil {
 		return
 	}
+	b.offline = &offlineLogs{b: b, scans: map[slot]*scan{}}
 	b.replicas = replica.NewManager(replica.Options{
 		NodeID: b.nodeID, Logger: b.logger,
 		Open: func(ctx context.Context, node int32) (replica.Stream, error) { return b.network.Replicas(ctx, node) },
@@ -157,6 +159,19 @@ func (b *Broker) startReplicas() {
 			c.MinIsr = b.minISR()
 			return b.commit(ctx, c)
 		},
+		Elect: func(ctx context.Context, c *metapb.ElectLeaders) (metadata.Result, error) {
+			c.MinIsr = b.minISR()
+			return b.commit(ctx, c)
+		},
+		Serving: func() {
+			b.machine.wake() // the reconciler loads the coordinators of partitions that now serve
+			b.wantEpoch()    // a log may have seen higher leader epochs than restored metadata has
+		},
+		Incident: func(i partition.Incident) {
+			i.Next = statusCommand
+			b.incident(i)
+		},
+		Accepted: b.lossAccepted, Offline: b.offline, Keep: b.keepTruncated,
 		Lag:    func() time.Duration { return time.Duration(b.Config().ReplicaLagTimeMaxMs()) * time.Millisecond },
 		MinISR: b.minISROf, Full: b.diskFull,
 	})

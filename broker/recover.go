@@ -141,7 +141,11 @@ func (b *Broker) configByName(topic string) partition.Config {
 	if t := b.Image().Topics[topic]; t != nil {
 		return b.logConfig(t)
 	}
-	return partition.DefaultConfig()
+	// The metadata on the disk may lack the newest topics. As the only replica, a log would count all that it has as
+	// committed; the reconciler says so if that is true.
+	cfg := partition.DefaultConfig()
+	cfg.Replicated = len(b.Image().Brokers) > 1
+	return cfg
 }
 
 // stopReason is why recovery stopped a partition, as its report says it.

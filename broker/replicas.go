@@ -65,6 +65,7 @@ func reassignError(r Reassignment, why error) error {
 
 // ElectLeaders makes the preferred replica of each partition its leader, which is the first one of its list (KIP-460). An unclean election is for partitions that nobody can lead
 // because no replica that is in sync is on a live node: it gives them to the first live replica, and all that this one does not have is lost.
+// A partition that has a leader needs one only if a replica is blocked (BlockedReplicas).
 func (b *Broker) ElectLeaders(ctx context.Context, list []TopicPartition, unclean bool) []error {
 	image, errs := b.Image(), make([]error, len(list))
 	command, places := &metapb.ElectLeaders{MinIsr: b.minISR()}, []int(nil)
@@ -72,6 +73,10 @@ func (b *Broker) ElectLeaders(ctx context.Context, list []TopicPartition, unclea
 		t, p, err := find(image, tp)
 		if err != nil {
 			errs[i] = err
+			continue
+		}
+		if unclean && p.Leader >= 0 && b.replicas != nil {
+			errs[i] = b.acceptLoss(ctx, tp, slot{t.ID, tp.Partition}.replicaID())
 			continue
 		}
 		node, err := electable(image, tp, p, unclean)

@@ -9,6 +9,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/replica"
 	"chronik.dev/chronik/broker/segment"
 )
 
@@ -95,10 +96,13 @@ func (b *Broker) stopHurt() (report bool) {
 		id := l.Identity()
 		t := image.TopicsByID[id.ID]
 		gone := t == nil || int(id.Partition) >= len(t.Partitions) || l.Stopped() != nil
-		if !gone && slices.Contains(t.Partitions[id.Partition].ISR, b.nodeID) {
+		if !gone && slices.Contains(t.Partitions[id.Partition].ISR, b.nodeID) && !b.repairAccepted(l, t) {
 			if b.othersInSync(image, &t.Partitions[id.Partition]) {
 				report = true
-			} else if !h.told {
+				continue
+			}
+			b.reportCorruptLeader(l, image, h.err)
+			if !h.told {
 				h.told = true
 				b.incident(partition.Incident{
 					Class: "partition-damaged", Partition: l.Name(), Next: b.verifyCommand(),
@@ -115,6 +119,30 @@ func (b *Broker) stopHurt() (report bool) {
 		b.logsMu.Unlock()
 	}
 	return report
+}
+
+// reportCorruptLeader tells the cluster's status that the last in-sync replica of a partition is corrupt.
+func (b *Broker) reportCorruptLeader(l *partition.Log, image *metadata.Image, damage error) {
+	id := l.Identity()
+	p := &image.TopicsByID[id.ID].Partitions[id.Partition]
+	if p.Leader != b.nodeID {
+		return
+	}
+	absent := slices.DeleteFunc(slices.Clone(p.Replicas), func(n int32) bool {
+		return image.Brokers[n] == nil || !image.Brokers[n].Fenced
+	})
+	b.replicas.Block(replica.Blocked{
+		ID: slot{id.ID, id.Partition}.replicaID(), LeaderEpoch: p.LeaderEpoch, Obstacle: replica.CorruptLeader,
+		Absent: absent, Reason: fmt.Sprintf("the last in-sync replica is corrupt (%v); an unknown number of records "+
+			"in the corrupt batches is lost unless another replica has them", damage),
+	})
+}
+
+// repairAccepted reports whether an operator has decided that a corrupt leader is repaired, with the loss of what no
+// other replica has.
+func (b *Broker) repairAccepted(l *partition.Log, t *metadata.Topic) bool {
+	key := slot{t.ID, l.Identity().Partition}
+	return b.replicas.Accepted(key.replicaID(), t.Partitions[key.partition].LeaderEpoch, replica.CorruptLeader)
 }
 
 // othersInSync says whether another node that serves is in a partition's in-sync set.

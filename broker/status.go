@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -54,6 +53,10 @@ func (b *Broker) Full() string { return b.space.refusal() }
 func (b *Broker) unserved() (all []string) {
 	if full := b.Full(); full != "" {
 		all = append(all, "no records are taken: "+full)
+	}
+	blocked := b.BlockedReplicas()
+	for _, r := range blocked[:min(len(blocked), maxUnserved)] {
+		all = append(all, fmt.Sprintf("%s is blocked: %s; run %s", r.name(), r.Reason, statusCommand))
 	}
 	stopped := b.StoppedPartitions()
 	for i := range stopped {
@@ -176,11 +179,7 @@ func (b *Broker) StoppedPartitions() []PartitionStatus {
 
 // verifyCommand is the next step after damage. It is read while the node runs, perhaps on another machine, and works when the node does not.
 func (b *Broker) verifyCommand() string {
-	dir, err := filepath.Abs(b.dir.Path())
-	if err != nil {
-		dir = b.dir.Path()
-	}
-	return "chronik doctor --live " + words.Quote(dir)
+	return "chronik doctor --live " + words.Quote(b.absolutePath())
 }
 
 // LogDir is the data directory's disk.
@@ -257,6 +256,7 @@ func (b *Broker) incident(i partition.Incident) {
 
 // classes maps what a partition reports to the ledger's closed list.
 var classes = map[string]datadir.Class{
+	"replica-diverged":  datadir.Undecided,
 	"partition-stopped": datadir.Stopped, "partition-damaged": datadir.Corrupt, "partition-moved": datadir.Quarantined, "clock-jump": datadir.ClockJump, "journal-cap": datadir.JournalFull,
 	"transaction-hung": datadir.TxnHung,
 }

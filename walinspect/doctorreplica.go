@@ -131,6 +131,13 @@ func (t *Target) leaveToPeers(p *Problem) {
 			"(%s): start it while the other nodes run, and it rejoins and gets the metadata from them. "+
 			"Only if a majority of the nodes is lost: chronik recover --help", p.first.File, t.membership().Evidence)
 	}
+	if p.part == partitionPart && t.peersCouldNotRepair(&p.first) {
+		p.Diagnosis = fmt.Sprintf("This node's replica of a partition is damaged (%s). The node has already run with "+
+			"this damage, and the partition's leader was damaged too, so only the whole cluster can tell what is "+
+			"left. Keep this node running, or start it again: %s", p.first.File, t.serve())
+		p.Next = "chronik cluster status"
+		return
+	}
 	if p.Next = t.serve(); t.live {
 		p.Next = "chronik cluster status"
 	}
@@ -159,6 +166,24 @@ func (t *Target) exclusion() []finding.Finding {
 	}
 	f.Explain()
 	return []finding.Finding{f}
+}
+
+// peersCouldNotRepair reports whether the incident log says that the node tried to repair a partition from the other
+// replicas, and has not succeeded since.
+func (t *Target) peersCouldNotRepair(f *finding.Finding) (waiting bool) {
+	if f.Partition == nil {
+		return false
+	}
+	// An incident log that cannot be read gives the advice to start the node, which is never harmful.
+	_, _ = datadir.ReadIncidents(t.fs, t.Root, func(i datadir.Incident) {
+		if i.Topic != f.Topic || i.Partition != *f.Partition {
+			return
+		}
+		if i.Class == datadir.Repaired || i.Reason == datadir.ReasonLeaderOffline {
+			waiting = i.Class != datadir.Repaired
+		}
+	})
+	return waiting
 }
 
 // firstNames lists up to three names and counts the rest.

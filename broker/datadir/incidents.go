@@ -38,6 +38,10 @@ const (
 	TxnHung     Class = "transaction" // one that no coordinator knew was aborted
 )
 
+// ReasonLeaderOffline is the Reason of an incident which says that a damaged replica cannot be repaired yet, because
+// the partition's leader is offline too.
+const ReasonLeaderOffline = "the leader is offline too"
+
 // Incident is one line of the ledger: what happened to which bytes, and what to do next. Zero fields are left out.
 type Incident struct {
 	ID          string    `json:"id"` // set by Report: inc-1, inc-2, ...

@@ -18,6 +18,7 @@ const maxStopped = 1000
 // Unserved is what a node refuses though it answers.
 type Unserved struct {
 	Stopped []Stopped `json:"stopped,omitempty"`
+	Blocked []Blocked `json:"blocked,omitempty"`
 	Full    string    `json:"full,omitempty"` // why it takes no records for want of room
 }
 
@@ -29,12 +30,25 @@ type Stopped struct {
 	Command   string `json:"command"` // to run on that node's machine
 }
 
+// Blocked is a replica that waits for another node or for an operator, because it could lose acknowledged records.
+type Blocked struct {
+	Stopped
+	Obstacle string  `json:"obstacle"` // a replica.Obstacle
+	WaitsFor []int32 `json:"waits_for,omitempty"`
+}
+
 // tellUnserved adds the field, if there is anything to tell.
 func tellUnserved(b *broker.Broker, dir *kmsg.DescribeLogDirsResponseDir) {
 	u := Unserved{Full: b.Full()}
 	for _, p := range b.StoppedPartitions() {
 		if len(u.Stopped) < maxStopped {
 			u.Stopped = append(u.Stopped, Stopped{p.Topic, p.Partition, p.Stopped, p.Command})
+		}
+	}
+	for _, r := range b.BlockedReplicas() {
+		if len(u.Blocked) < maxStopped {
+			where := Stopped{r.Topic, r.Partition, r.Reason, r.Command}
+			u.Blocked = append(u.Blocked, Blocked{where, string(r.Obstacle), r.Absent})
 		}
 	}
 	if text, err := json.Marshal(u); err == nil && len(text) > len("{}") {

@@ -56,7 +56,8 @@ type node struct {
 	epoch    atomic.Int64
 	learning chan struct{} // holds a value while it learns; a mutex would stop virtual time
 	proposer *metadata.Proposer
-	deaf     atomic.Bool // the metadata are out of reach
+	kept     atomic.Pointer[Truncation] // the last truncation of which a copy was kept
+	deaf     atomic.Bool                // the metadata are out of reach
 }
 
 // slowJournal is a journal whose syncs can be stopped.
@@ -153,6 +154,13 @@ func (n *node) start() {
 		Open: func(_ context.Context, to int32) (Stream, error) { return c.open(n.id, to) },
 		Alter: func(_ context.Context, a *metapb.AlterPartitions) (metadata.Result, error) {
 			return c.command(n, a), nil
+		},
+		Elect: func(_ context.Context, e *metapb.ElectLeaders) (metadata.Result, error) {
+			return c.command(n, e), nil
+		},
+		Keep: func(_ *partition.Log, t Truncation) error {
+			n.kept.Store(&t)
+			return nil
 		},
 	}))
 	n.register()

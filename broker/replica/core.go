@@ -17,6 +17,9 @@ var (
 	ErrNotReached = errors.New("the high watermark has not reached the start of the leader epoch")
 )
 
+// errNotCompared says that a follower has to wait until the leader has compared their logs.
+var errNotCompared = errors.New("the leader has not compared its log with this replica yet")
+
 // Assignment is a partition as applied metadata have it. Nobody changes it.
 type Assignment struct {
 	Leader         int32 // -1: none
@@ -71,6 +74,8 @@ type Core struct {
 	doubtful  []Member  // of proposals whose fate is not known, until newer metadata is applied
 
 	told int64 // as follower: high watermark of the leader
+
+	trust
 }
 
 // follower is what a leader knows of another replica in its epoch.
@@ -98,9 +103,16 @@ func (c *Core) Apply(a Assignment, brokerEpoch int64) (changed bool) {
 		c.proposed, c.doubtful = nil, nil
 	}
 	changed = c.newRole(a, brokerEpoch)
+	if changed && a.UncleanEpoch != c.a.UncleanEpoch && c.a.LeaderEpoch >= 0 {
+		// What was committed before may be gone, and another live replica may have more than the one that was chosen.
+		c.unverified, c.committed = true, 0
+	}
 	c.a, c.brokerEpoch = a, brokerEpoch
 	if changed {
-		leads := a.Leader == c.node && brokerEpoch != 0
+		if a.Leader >= 0 && a.Leader != c.node {
+			c.unheard, c.unmet = nil, nil
+		}
+		leads := c.elected() && !c.unverified
 		c.leads, c.followers, c.start, c.origin, c.deleted, c.told = leads, map[int32]*follower{}, c.ends.End, c.ends.Start, -1, 0
 		c.given = 0
 	}
@@ -122,7 +134,7 @@ func (c *Core) Logged(ends partition.Ends) {
 
 // Told takes the high watermark that the leader tells a follower whose log is a copy of its own as far as it goes.
 func (c *Core) Told(high int64) {
-	c.told = max(c.told, high)
+	c.told, c.committed = max(c.told, high), max(c.committed, high)
 	c.high = max(c.high, min(c.told, c.ends.Synced))
 }
 
@@ -133,6 +145,9 @@ func (c *Core) Joined(node int32, leaderEpoch int32, session Session, now time.D
 	}
 	if !slices.Contains(c.a.Replicas, node) {
 		return fmt.Errorf("node %d: %w: it is no replica", node, ErrFenced)
+	}
+	if slices.Contains(c.unheard, node) {
+		return fmt.Errorf("node %d: %w", node, errNotCompared)
 	}
 	f := c.follower(node, now)
 	if session.before(f.session) {
@@ -158,7 +173,7 @@ func (c *Core) Synced(node int32, s Synced, now time.Duration) {
 	if !c.leads || f == nil || f.session != s.Session {
 		return
 	}
-	f.synced, f.logStart = s.End, s.Start
+	f.synced, f.logStart, c.unmet = s.End, s.Start, without(c.unmet, node)
 	if s.End >= f.goal {
 		f.caughtUp, f.goal, f.goalTime = f.goalTime, c.ends.End, now
 	}

@@ -205,6 +205,7 @@ func TestRecovered(t *testing.T) {
 	wants(t, r.Core, "nobody said so", 3)
 	a.UncleanEpoch, a.LeaderEpoch, a.PartitionEpoch = 1007, 1007, 10
 	r.Apply(a, 100)
+	r.Conclude(Survey{Own: r.Summary(), Absent: []int32{2, 3}, Accepted: func(Obstacle) bool { return false }})
 	wants(t, r.Core, "the operator did", 10)
 	log.begin(1007)
 	for i := range int64(5) {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"maps"
 	"slices"
 
 	"chronik.dev/chronik/broker/partition"
@@ -37,6 +38,7 @@ func (m *Manager) greet(c *conn, id ID, h Hello) {
 		c.park(id, h)
 		return
 	}
+	p.origin.locate() // it may read the disk, which is never done under mu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := p.r.Leads(h.LeaderEpoch); err != nil {
@@ -47,6 +49,11 @@ func (m *Manager) greet(c *conn, id ID, h Hello) {
 	}
 	p.r.Logged(p.log.Ends())
 	w, err := p.r.Greet(c.node, h, m.now())
+	if errors.Is(err, errNotCompared) {
+		c.park(id, h)
+		m.wakeComparer()
+		return
+	}
 	if err != nil {
 		m.o.Logger.Info("a replica may not follow", "partition", p.log.Name(), "node", c.node, "error", err)
 		return
@@ -71,6 +78,16 @@ func (m *Manager) unpark(c *conn) {
 	c.mu.Unlock()
 	for id, h := range parked {
 		m.greet(c, id, h)
+	}
+}
+
+// unparkAll greets the waiting followers of all streams.
+func (m *Manager) unparkAll() {
+	m.mu.RLock()
+	conns := slices.Collect(maps.Keys(m.serving))
+	m.mu.RUnlock()
+	for _, c := range conns {
+		m.unpark(c)
 	}
 }
 

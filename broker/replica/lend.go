@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"chronik.dev/chronik/broker/partition"
 )
@@ -96,7 +97,11 @@ func (l *Loan) ask(q lack) (lent, error) {
 
 // lend answers a replica that lost a part of its log: with what is synced, which is in the leader's epochs what a follower gets.
 func (m *Manager) lend(c *conn, id ID, q lack) {
-	a, err := m.look(id, q)
+	if q.leaderEpoch <= querySummary {
+		m.answer(c, id, q)
+		return
+	}
+	a, err := m.look(c.node, id, q)
 	if err != nil {
 		m.o.Logger.Info("a replica gets nothing of the log that it lacks", "node", c.node, "error", err)
 		c.answer(func(f *frame) { f.addAgain(id, Session{}) })
@@ -105,13 +110,16 @@ func (m *Manager) lend(c *conn, id ID, q lack) {
 	c.answer(func(f *frame) { f.addLent(id, a) })
 }
 
-func (m *Manager) look(id ID, q lack) (a lent, err error) {
+func (m *Manager) look(from int32, id ID, q lack) (a lent, err error) {
 	p := m.part(id)
 	if p == nil {
 		return a, ErrNotLeader
 	}
 	p.mu.Lock()
-	err = p.r.Leads(q.leaderEpoch)
+	if err = p.r.Leads(q.leaderEpoch); err == nil && slices.Contains(p.r.unheard, from) {
+		err = errNotCompared
+	}
+	q.epochs, q.end = p.r.sharedHistory(from, q.epochs, q.end)
 	p.mu.Unlock()
 	if err != nil {
 		return a, fmt.Errorf("%s: %w", p.log.Name(), err)

@@ -30,6 +30,16 @@ func (l *simLog) compare(committed []int64) {
 	}
 }
 
+// clone returns what a snapshot of the volume holds.
+func (l *simLog) clone() *simLog {
+	c := &simLog{start: l.deleted}
+	for _, e := range l.entries[:l.synced] {
+		c.append(e)
+	}
+	c.sync()
+	return c
+}
+
 func (l *simLog) end() int64 { return int64(len(l.entries)) }
 
 func (l *simLog) Epochs() ([]partition.EpochEntry, int64) { return slices.Clone(l.epochs), l.end() }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -23,11 +24,20 @@ type Options struct {
 	Open func(ctx context.Context, nodeID int32) (Stream, error)
 	// Alter carries a command to the metadata. An error in the Result is their refusal; with any other the command's fate is unknown. The
 	// caller fills in MinIsr.
-	Alter  func(ctx context.Context, c *metapb.AlterPartitions) (metadata.Result, error)
+	Alter func(ctx context.Context, c *metapb.AlterPartitions) (metadata.Result, error)
+	// Elect is Alter for elections.
+	Elect  func(ctx context.Context, c *metapb.ElectLeaders) (metadata.Result, error)
 	Lag    func() time.Duration   // replica.lag.time.max.ms
 	MinISR func(topic string) int // min.insync.replicas of a topic
 	Full   func(node int32) bool  // the node's disk is full; nil: never
 	Logger *slog.Logger
+
+	Offline  OfflineLogs              // nil: no replica is ever offline
+	Serving  func()                   // is told that more logs pass Serves; may be nil
+	Incident func(partition.Incident) // may be nil
+	Accepted func(Blocked)            // is told that an operator overrides a blocked replica; may be nil
+	// Keep saves the records that a follower is about to truncate. The truncation waits until it has succeeded.
+	Keep func(log *partition.Log, t Truncation) error
 }
 
 // Manager replicates the partitions of which this node has one of several copies. Make one with NewManager.
@@ -38,7 +48,11 @@ type Manager struct {
 	stop  context.CancelFunc
 	tasks sync.WaitGroup
 
-	applying sync.Mutex // one Apply at a time; taken before mu
+	applying   sync.Mutex              // one Apply at a time; taken before mu
+	firstEpoch int64                   // the first broker epoch of this process; guarded by applying
+	sole       map[*partition.Log]bool // logs that were the only replica at the last Apply; guarded by applying
+	compareDue chan struct{}
+	obstacles  obstacles
 
 	mu          sync.RWMutex
 	parts       map[ID]*part
@@ -64,10 +78,18 @@ func NewManager(o Options) *Manager {
 	if o.Full == nil {
 		o.Full = func(int32) bool { return false }
 	}
+	if o.Serving == nil {
+		o.Serving = func() {}
+	}
+	if o.Incident == nil {
+		o.Incident = func(partition.Incident) {}
+	}
 	m := &Manager{o: o, begin: time.Now(), parts: map[ID]*part{}, links: map[int32]*link{}, serving: map[*conn]struct{}{}}
 	m.ctx, m.stop = context.WithCancel(context.Background())
-	m.tasks.Add(1)
+	m.compareDue = make(chan struct{}, 1)
+	m.tasks.Add(2)
 	go m.ticker()
+	go m.comparer()
 	return m
 }
 
@@ -96,12 +118,49 @@ func (m *Manager) part(id ID) *part {
 	return m.parts[id]
 }
 
+func (m *Manager) allParts() []*part {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.parts))
+}
+
+func (m *Manager) wakeComparer() {
+	select {
+	case m.compareDue <- struct{}{}:
+	default:
+	}
+}
+
+// Assignment returns a partition as the newest applied metadata has it, without MinISR. This node need not have it.
+func (m *Manager) Assignment(id ID) (a Assignment, ok bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.image == nil {
+		return a, false
+	}
+	t := m.image.TopicsByID[id.Topic]
+	if t == nil || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return a, false
+	}
+	return assignmentOf(&t.Partitions[id.Partition], 0), true
+}
+
+func assignmentOf(p *metadata.Partition, minISR int) Assignment {
+	return Assignment{
+		Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Replicas: p.Replicas,
+		ISR: p.ISR, MinISR: min(minISR, p.Established()), UncleanEpoch: p.UncleanEpoch,
+	}
+}
+
 // Apply takes newer metadata, the open logs of this node, and the epoch under which the metadata have this process, 0 if they do not have it. Roles begin
 // and end here: a log leads, or follows, in the leader epoch of the metadata when Apply returns. Logs with one replica are passed over.
 func (m *Manager) Apply(image *metadata.Image, logs map[ID]*partition.Log, brokerEpoch int64) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	parts := map[ID]*part{}
+	if m.firstEpoch == 0 {
+		m.firstEpoch = brokerEpoch
+	}
+	parts, sole := map[ID]*part{}, map[*partition.Log]bool{}
 	assigned := map[*part]Assignment{}
 	minISR := map[*metadata.Topic]int{} // asked once a topic: it takes longer than all the rest
 	for id, log := range logs {
@@ -111,11 +170,14 @@ func (m *Manager) Apply(image *metadata.Image, logs map[ID]*partition.Log, broke
 		}
 		a := t.Partitions[id.Partition]
 		if len(a.Replicas) < 2 || !slices.Contains(a.Replicas, m.o.NodeID) {
+			sole[log] = a.Leader == m.o.NodeID
 			continue
 		}
 		p := m.part(id)
 		if p == nil || p.log != log {
-			p = m.newPart(id, log)
+			// A broker epoch is a Raft index, like the index of a partition's creation.
+			created := m.firstEpoch != 0 && a.Index > uint64(m.firstEpoch)
+			p = m.newPart(id, log, created || m.sole[log])
 			log.Observe(p)
 		}
 		parts[id] = p
@@ -124,9 +186,9 @@ func (m *Manager) Apply(image *metadata.Image, logs map[ID]*partition.Log, broke
 			least = m.o.MinISR(t.Name)
 			minISR[t] = least
 		}
-		assigned[p] = Assignment{Leader: a.Leader, LeaderEpoch: a.LeaderEpoch, PartitionEpoch: a.PartitionEpoch, Replicas: a.Replicas, ISR: a.ISR,
-			MinISR: min(least, a.Established()), UncleanEpoch: a.UncleanEpoch}
+		assigned[p] = assignmentOf(&a, least)
 	}
+	m.sole = sole
 	m.mu.Lock()
 	if m.closed {
 		m.mu.Unlock()
@@ -151,15 +213,8 @@ func (m *Manager) Apply(image *metadata.Image, logs map[ID]*partition.Log, broke
 		}
 	}
 	m.connect(leaders)
-	m.mu.RLock()
-	conns := make([]*conn, 0, len(m.serving))
-	for c := range m.serving {
-		conns = append(conns, c)
-	}
-	m.mu.RUnlock()
-	for _, c := range conns {
-		m.unpark(c)
-	}
+	m.unparkAll()
+	m.wakeComparer()
 }
 
 // serve notes a stream of a follower, or that it has ended.
@@ -196,14 +251,10 @@ func (m *Manager) ticker() {
 		}
 		m.mu.RLock()
 		propose := !m.altering && m.image != nil
-		parts := make([]*part, 0, len(m.parts))
-		for _, p := range m.parts {
-			parts = append(parts, p)
-		}
 		m.mu.RUnlock()
 		proposals := map[*part]*Proposal{}
 		patience := m.patience(lag)
-		for _, p := range parts {
+		for _, p := range m.allParts() {
 			if change := p.tick(patience, propose); change != nil {
 				proposals[p] = change
 			}

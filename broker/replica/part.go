@@ -26,6 +26,8 @@ type part struct {
 	id  ID
 	log *partition.Log
 
+	origin *originLog // log, as the Replica sees it
+
 	work chan struct{} // holds a value during a change of role, a cut, or an append of what the leader sent. It is taken before mu, and kept over disks
 
 	mu      sync.Mutex // guards what follows; never held over a disk, because the journal's callbacks take it
@@ -38,11 +40,21 @@ type part struct {
 	tries   int             // how often it was, without an answer
 	warned  time.Duration   // when the operator was last told of trouble
 
+	electedAt time.Duration // when the replica first compared its log in order to lead; negative before that
+
+	serving atomic.Bool             // the log is verified, so it may serve clients if it is the leader
 	targets atomic.Pointer[[]*lane] // the values of lanes
 }
 
-func (m *Manager) newPart(id ID, log *partition.Log) *part {
-	return &part{m: m, id: id, log: log, work: make(chan struct{}, 1), r: NewReplica(New(m.o.NodeID, log.HighWatermark(), log.Ends()), log)}
+// newPart wraps a log. fresh says that the partition has no history from before this process.
+func (m *Manager) newPart(id ID, log *partition.Log, fresh bool) *part {
+	core := New(m.o.NodeID, log.HighWatermark(), log.Ends())
+	if !fresh {
+		core.Restarted()
+	}
+	p := &part{m: m, id: id, log: log, origin: &originLog{Log: log}, work: make(chan struct{}, 1), electedAt: -1}
+	p.r = NewReplica(core, p.origin)
+	return p
 }
 
 // Appended has what the log got sent to the followers, before it is synced here.
@@ -86,7 +98,10 @@ func (p *part) apply(a Assignment, brokerEpoch int64) {
 	p.mu.Lock()
 	p.r.Logged(p.log.Ends())
 	changed := p.r.Apply(a, brokerEpoch)
-	leads := p.r.leads
+	leads, verified := p.r.elected(), !p.r.unverified
+	if !verified {
+		p.serving.Store(false)
+	}
 	if changed {
 		p.dropLanes()
 		p.leader, p.greet, p.tries = nil, true, 0
@@ -98,6 +113,9 @@ func (p *part) apply(a Assignment, brokerEpoch int64) {
 		p.log.BeginEpoch(a.LeaderEpoch)
 	default:
 		p.log.Follow(a.LeaderEpoch)
+	}
+	if verified {
+		p.serving.Store(true)
 	}
 	p.Synced()
 }
@@ -182,31 +200,21 @@ func (p *part) cut(w Welcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.r.Current(w.Session) == nil {
+		a := p.r.a
 		p.mu.Unlock()
-		err := p.cutLog(w)
+		err := p.cutLog(w, a)
 		p.mu.Lock()
 		p.r.Logged(p.log.Ends())
 		if err != nil {
 			p.warn("a replica cannot follow its leader yet; it is tried again", err)
 		} else if p.r.Welcomed(w.Session) == nil && p.leader != nil {
 			p.leader.push()
+			if p.r.unverified {
+				p.m.wakeComparer()
+			}
 		}
 	}
 	p.cutting = false
-}
-
-func (p *part) cutLog(w Welcome) error {
-	if !w.Afresh {
-		return p.log.Truncate(w.From) // also where nothing goes it waits for what is in flight
-	}
-	ends := p.log.Ends()
-	if ends == (partition.Ends{Start: w.From, Synced: w.From, End: w.From}) && len(w.Producers) == 0 {
-		return nil
-	}
-	if err := p.log.Truncate(ends.Start); err != nil {
-		return err
-	}
-	return p.log.StartAt(w.From, w.Producers)
 }
 
 // take appends what the leader sent, and learns what is committed.
@@ -276,6 +284,7 @@ func (p *part) tick(lag func(node int32) time.Duration, propose bool) *Proposal 
 	defer p.mu.Unlock()
 	now := p.m.now()
 	if !p.r.leads {
+		p.r.CatchUp()
 		if p.leader != nil && !p.r.open && !p.cutting && now-p.asked > again<<min(max(p.tries-1, 0), mostAgain) && !p.crammed() {
 			p.greet = true
 			p.leader.push()

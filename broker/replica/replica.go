@@ -63,6 +63,7 @@ func NewReplica(core *Core, log Log) *Replica {
 
 // Apply is Core.Apply.
 func (r *Replica) Apply(a Assignment, brokerEpoch int64) (changed bool) {
+	r.CatchUp()
 	if changed = r.Core.Apply(a, brokerEpoch); changed {
 		r.sent, r.open = map[int32]Position{}, false
 		r.give()
@@ -103,7 +104,7 @@ func (r *Replica) Greet(node int32, h Hello, now time.Duration) (Welcome, error)
 		return Welcome{}, err
 	}
 	w := Welcome{Session: h.Session}
-	from, ok := r.log.CommonEnd(h.Epochs, h.End)
+	from, ok := r.log.CommonEnd(r.sharedHistory(node, h.Epochs, h.End))
 	if w.From = from; !ok {
 		w.Afresh = true
 		w.From, w.Producers = r.log.Origin()

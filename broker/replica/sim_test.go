@@ -50,7 +50,6 @@ type sim struct {
 	faults  faults
 	healing bool // no fault begins any more
 	idle    bool // nothing is written any more
-	disks   int  // that were lost
 	trace   strings.Builder
 
 	next      int64
@@ -66,7 +65,9 @@ type entryKey struct {
 
 // faults are the probabilities of each kind in this run, per tick; a run has some kinds and not others.
 type faults struct {
-	crash, lose, cut, pause, fence, minISR int
+	crash, lose, cut, pause, fence, restore, blackout, minISR int
+
+	disks int // that may be lost or restored from a snapshot at the same time
 }
 
 // simNode is one broker.
@@ -86,13 +87,17 @@ type simNode struct {
 	contact   time.Duration           // with the metadata
 	epoch     int64                   // broker epoch
 	proposing bool
+	snapshot  *simLog       // of the disk, to be restored later
+	stale     bool          // the disk was lost or restored, and does not have the committed records yet
+	electedAt time.Duration // when this process first compared its log; negative before that
+	comparing bool
 }
 
 func newSim(seed uint64) *sim {
 	rng := rand.New(rand.NewPCG(seed, 11))
 	s := &sim{rng: rng, meta: metadata.NewFormat(metapb.ReplicaFormat), values: map[entryKey]int64{}}
 	s.images = []*metadata.Image{s.meta.Image()}
-	kinds := rng.IntN(32)
+	kinds := rng.IntN(128)
 	rate := func(bit, n int) int {
 		if kinds>>bit&1 == 0 {
 			return 0
@@ -100,6 +105,11 @@ func newSim(seed uint64) *sim {
 		return n
 	}
 	s.faults = faults{crash: rate(0, 8), lose: rate(1, 1), cut: rate(2, 8), pause: rate(3, 8), fence: rate(4, 6), minISR: 1 + rng.IntN(2)}
+	s.faults.restore, s.faults.blackout, s.faults.disks = rate(5, 300), rate(6, 2), s.faults.minISR-1
+	if s.faults.minISR == 2 && s.faults.cut+s.faults.pause == 0 {
+		// Two stale disks are survived as long as the third replica starts within the grace period.
+		s.faults.disks = 2
+	}
 	for i := range int32(3) {
 		n := &simNode{s: s, id: 7 + 4*i, disk: &simLog{}, cut: map[int32]bool{}, arrives: map[int32]time.Duration{}}
 		s.nodes = append(s.nodes, n)
@@ -171,6 +181,8 @@ func (n *simNode) start() {
 	n.started++
 	n.life, n.applied, n.epoch, n.proposing, n.contact, n.paused = n.started, 0, 0, false, n.s.now, 0
 	n.Replica = NewReplica(New(n.id, 0, n.disk.ends()), n.disk)
+	n.Restarted()
+	n.electedAt, n.comparing = -1, false
 	r := n.registration()
 	n.proposer = metadata.NewProposer([16]byte(r.Incarnation))
 }
@@ -181,7 +193,7 @@ func (n *simNode) crash(lost bool) {
 	n.disk = &simLog{}
 	if lost {
 		n.directory++
-		n.s.disks++
+		n.stale, n.snapshot = true, nil
 	} else {
 		for _, e := range old.entries[:old.synced+n.s.rng.Int64N(old.end()-old.synced+1)] {
 			n.disk.append(e)
@@ -296,7 +308,7 @@ func simulate(seed uint64) (s *sim, err error) {
 	return s, nil
 }
 
-// TestSimulation runs clusters under faults: processes that crash, pause or are cut off, disks that are lost, nodes that are fenced although they live.
+// TestSimulation runs clusters under faults: processes that crash, pause or are cut off, disks that are lost or restored from a snapshot, all nodes down at once, nodes that are fenced although they live.
 func TestSimulation(t *testing.T) {
 	begin, committed, n := time.Now(), 0, 0
 	for ; n < *simSeeds || time.Since(begin) < *simFor; n++ {

@@ -36,6 +36,7 @@ func (s *sim) tick(n *simNode) {
 	}
 	n.push()
 	n.propose()
+	n.compare()
 	s.fence(n)
 	s.check()
 }
@@ -45,12 +46,23 @@ func (s *sim) strike(n *simNode) {
 	happens := func(rate int) bool { return rate > 0 && s.rng.IntN(2000) < rate }
 	switch f := s.faults; {
 	case n.life == 0:
+		if happens(f.restore) && n.snapshot != nil && s.mayLoseDisk(n) {
+			n.restore()
+		}
 		if s.rng.IntN(50) == 0 {
 			n.start()
 		}
+	case happens(f.restore / 50):
+		n.snapshot = n.disk.clone()
+	case happens(f.blackout):
+		for _, m := range s.nodes {
+			if m.life != 0 {
+				m.crash(false)
+			}
+		}
 	case happens(f.crash):
 		n.crash(false)
-	case happens(f.lose) && s.disks < s.faults.minISR-1: // each may cost one copy
+	case happens(f.lose) && s.mayLoseDisk(n):
 		n.crash(true)
 	case happens(f.pause):
 		n.paused = s.now + time.Duration(s.rng.IntN(5000))*time.Millisecond
@@ -128,6 +140,10 @@ func (n *simNode) welcomed(w Welcome) {
 	if n.Current(w.Session) != nil {
 		return
 	}
+	n.Logged(n.disk.ends())
+	if t := n.Truncation(w.From); t.Refused() {
+		n.s.fail("node %d is to truncate its committed records from offset %d on", n.id, t.From)
+	}
 	switch {
 	case w.Afresh:
 		n.disk.startAt(w.From)
@@ -146,6 +162,7 @@ func (n *simNode) welcomed(w Welcome) {
 // logged tells the replica what its log is, and the leader what is synced.
 func (n *simNode) logged() {
 	n.Logged(n.disk.ends())
+	n.CatchUp()
 	if a, ok := n.Answer(); ok {
 		leader := n.s.node(n.Assignment().Leader)
 		n.send(leader, func() { leader.Synced(n.id, a, n.s.now) })
@@ -282,10 +299,10 @@ func (s *sim) check() {
 		}
 		s.deleted = max(s.deleted, n.Deleted())
 	}
-	copies := s.disks // each lost disk may cost one
+	copies := 0
 	for _, n := range s.nodes {
 		n.disk.compare(s.committed)
-		if min(n.disk.same, n.disk.synced) == int64(len(s.committed)) {
+		if n.hasCommitted() || n.stale { // each lost or restored disk may cost one
 			copies++
 		}
 	}

@@ -18,6 +18,8 @@ import (
 //	synced   log start 8, log end 8
 //	lack     leader epoch 4, offset 8 (2^63-1: none), log end 8, epochs; the session is zero, as in the answer
 //	lent     log start 8, common end 8, afresh 1, epochs, length 4, batches as they are stored
+//	summary  flags 1, log start 8, log end 8, high watermark 8, expected end 8, epochs; answers a query (query.go)
+//	piece    end 8, missing 1, length 4, batches as they are stored; answers a query
 //	epochs   number 4, of each: leader epoch 4, first offset 8
 const (
 	kindHello = 1 + iota
@@ -27,6 +29,8 @@ const (
 	kindSynced
 	kindLack
 	kindLent
+	kindSummary
+	kindPiece
 )
 
 // ErrMessage says that what came over a Stream is not what a replica sends.
@@ -49,6 +53,9 @@ type message struct {
 	synced  Synced
 	lack    lack
 	lent    lent
+	summary Summary
+	flags   byte // of a summary
+	piece   partition.Piece
 }
 
 // data is a part of the leader's log, and what the leader knows to be committed.
@@ -241,6 +248,10 @@ func (r *reader) next() (m message, ok bool) {
 		m.lack = r.lack()
 	case kindLent:
 		m.lent = r.lent()
+	case kindSummary:
+		m.summary, m.flags = r.summary()
+	case kindPiece:
+		m.piece = r.piece()
 	default:
 		r.fail("kind %d", m.kind)
 	}

@@ -29,6 +29,7 @@ type clusterStatus struct {
 	Partitions      int              `json:"partitions"`
 	Offline         []partition      `json:"offline"`          // without a leader
 	Stopped         []stoppedReplica `json:"stopped"`          // that their nodes have and do not serve, with the reason
+	Blocked         []blockedReplica `json:"blocked"`          // that wait for another node or for an operator
 	UnderMinISR     []partition      `json:"under_min_isr"`    // fewer replicas in sync than acks=all needs
 	UnderReplicated []partition      `json:"under_replicated"` // fewer replicas in sync than there are
 	FullDisks       []int32          `json:"disks_full"`       // nodes that refuse records for want of room
@@ -109,6 +110,7 @@ func (s *session) status() (*clusterStatus, error) {
 		Verdict: healthy, Cluster: meta.Cluster, Controller: meta.Controller, Brokers: len(meta.Brokers), Topics: len(meta.Topics),
 		Silent: []int32{}, Offline: []partition{}, Stopped: []stoppedReplica{}, UnderMinISR: []partition{}, UnderReplicated: []partition{}, FullDisks: []int32{}, Unstable: []string{}, Next: []string{},
 	}
+	st.Blocked = []blockedReplica{}
 	s.nodes(st, &meta)
 	s.fenced(st)
 	s.unserved(st)
@@ -123,9 +125,10 @@ func (s *session) status() (*clusterStatus, error) {
 	}
 	s.openTransactions(st)
 	switch {
-	case len(st.Offline)+len(st.UnderMinISR) > 0 || st.Controller < 0 || st.refuses():
+	case len(st.Offline)+len(st.UnderMinISR) > 0 || st.Controller < 0 || st.refuses(),
+		slices.ContainsFunc(st.Blocked, blockedReplica.stopsClients):
 		st.Verdict = broken
-	case len(st.Silent)+len(st.Stopped)+len(st.UnderReplicated)+len(st.down())+len(st.FullDisks) > 0:
+	case len(st.Silent)+len(st.Stopped)+len(st.Blocked)+len(st.UnderReplicated)+len(st.down())+len(st.FullDisks) > 0:
 		st.Verdict = degraded
 	}
 	st.advise(&meta)
@@ -356,8 +359,9 @@ func (st *clusterStatus) advise(meta *kadm.Metadata) {
 			say("or, if node %d is gone for good, let the others have its replicas: chronik partition reassign plan --out plan.json", n.ID)
 		}
 	}
+	st.adviseBlocked()
 	for _, r := range st.Stopped {
-		if next := r.next(); !slices.Contains(st.Next, next) {
+		if next := r.next(); !slices.Contains(st.Next, next) && !st.blocked(r.partition) {
 			say("%s", next)
 		}
 	}
@@ -376,7 +380,7 @@ func (st *clusterStatus) advise(meta *kadm.Metadata) {
 	}
 	if len(st.FullDisks) > 0 {
 		say("make room on the disk of node %s: delete topics or records, or make the disk larger; it then takes records, and copies what it missed", strings.ReplaceAll(output.Numbers(st.FullDisks), ",", " and "))
-	} else if len(gone) == 0 && len(st.UnderReplicated) > 0 {
+	} else if len(gone) == 0 && len(st.UnderReplicated) > 0 && len(st.Blocked) == 0 {
 		say("wait: replicas are copying what they lack; if it lasts, 'chronik topic describe' shows which")
 	}
 	if len(st.Nodes) == 2 && len(gone) == 0 {
@@ -401,6 +405,7 @@ func (st *clusterStatus) text(w io.Writer) error {
 			fmt.Fprintf(w, "%s: %s: %s\n", list.what, output.Counted(len(list.all), "partition"), firstFew(list.all, 3))
 		}
 	}
+	st.explainBlocked(w)
 	for i, r := range st.Stopped {
 		if i == 3 {
 			fmt.Fprintf(w, "and %s more\n", output.Counted(len(st.Stopped)-i, "stopped replica"))

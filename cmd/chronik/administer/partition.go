@@ -9,11 +9,14 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/acl"
+	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/broker/words"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 )
@@ -39,7 +42,10 @@ func newElect(a *output.App) *cobra.Command {
 		Long: `Let the first replica lead again, of the named partitions or of all: after a restart, leaders are spread over the nodes as before. Nothing is lost.
 
 With --unclean, a partition that has no leader is led by a replica that was not in sync: records that it lacks are lost, also acknowledged ones. Start a node of its in-sync set instead if
-there is any way to.`,
+there is any way to. If several replicas are up, the one with the most records leads.
+
+--unclean also overrides a replica that 'chronik cluster status' shows as blocked: the partition continues without the
+records that the status names. A replica that truncates records keeps a copy of them in its evidence/ directory.`,
 		Example: "  chronik partition elect\n  chronik partition elect orders-0\n  chronik partition elect orders-0 --unclean",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if unclean && len(args) == 0 {
@@ -51,7 +57,7 @@ there is any way to.`,
 			}
 			return o.asking(func(s *session, _ []string) error {
 				if unclean {
-					return electUnclean(a, s, set, yes)
+					return electUnclean(a, s, set, yes, commandLine(cmd, args))
 				}
 				results, err := s.admin.ElectLeaders(s.ctx, kadm.ElectPreferredReplica, set)
 				if err != nil {
@@ -68,13 +74,48 @@ there is any way to.`,
 	return usage.Marked(cmd, usage.ChangesCluster)
 }
 
+// commandLine returns a command as it was given, for a message that offers to repeat it.
+func commandLine(cmd *cobra.Command, args []string) string {
+	line := []string{cmd.CommandPath()}
+	for _, arg := range args {
+		line = append(line, words.Quote(arg))
+	}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		switch list, isList := f.Value.(pflag.SliceValue); {
+		case f.Value.String() == "true":
+			line = append(line, "--"+f.Name)
+		case isList:
+			line = append(line, "--"+f.Name+"="+words.Quote(strings.Join(list.GetSlice(), ",")))
+		default:
+			line = append(line, "--"+f.Name+"="+words.Quote(f.Value.String()))
+		}
+	})
+	return strings.Join(line, " ")
+}
+
 // electUnclean says what each of the partitions would lose, and does it if that is agreed to.
-func electUnclean(a *output.App, s *session, set kadm.TopicsSet, yes bool) error {
+func electUnclean(a *output.App, s *session, set kadm.TopicsSet, yes bool, command string) error {
 	meta, err := s.admin.Metadata(s.ctx)
 	if err != nil {
 		return s.failed("read the cluster's metadata", err)
 	}
 	losses, details := []string{}, map[partition]string{}
+	for _, node := range meta.Brokers.NodeIDs() {
+		dirs := s.dirs(node)
+		if dirs == nil {
+			continue
+		}
+		for _, r := range blockedOn(node, kafka.UnservedOf(dirs)) {
+			if !set.Lookup(r.Topic, r.Partition) {
+				continue
+			}
+			if r.Command != "" {
+				return output.Refusedf("%s; stop node %d, and run there: %s; nothing was changed", r, node, r.Command)
+			}
+			details[r.partition] = fmt.Sprintf("node %d continues with this loss: %s", node, r.Reason)
+			losses = append(losses, fmt.Sprintf("%s may lose acknowledged records (node %d: %s)", r.partition, node, r.Reason))
+		}
+	}
 	for _, t := range set.Sorted() {
 		for _, number := range t.Partitions {
 			p := partition{t.Topic, number}
@@ -82,6 +123,7 @@ func electUnclean(a *output.App, s *session, set kadm.TopicsSet, yes bool) error
 			switch i := slices.IndexFunc(d.Replicas, func(n int32) bool { return slices.Contains(meta.Brokers.NodeIDs(), n) }); {
 			case !ok:
 				return output.Errorf(output.ExitNotFound, "there is no partition %s; 'chronik topic list' shows what there is", p)
+			case details[p] != "":
 			case d.Leader >= 0:
 				return output.Refusedf("%s is led by node %d, and needs no unclean election; nothing was changed", p, d.Leader)
 			case i < 0:
@@ -99,6 +141,9 @@ func electUnclean(a *output.App, s *session, set kadm.TopicsSet, yes bool) error
 	}
 	names := slices.Sorted(maps.Keys(set))
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
+		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
+			return fmt.Errorf("%w\nNothing was changed. To do it: %s --yes", err, command)
+		}
 		return err
 	}
 	ctx, cancel := s.anew()

@@ -27,6 +27,7 @@ func (s *session) unserved(st *clusterStatus) {
 		if told.Full != "" || s.full(n.ID, dirs) {
 			st.FullDisks = append(st.FullDisks, n.ID)
 		}
+		st.Blocked = append(st.Blocked, blockedOn(n.ID, told)...)
 		for _, p := range told.Stopped {
 			st.Stopped = append(st.Stopped, stoppedReplica{partition{p.Topic, p.Partition}, n.ID, p.Reason, p.Command})
 		}

@@ -1,0 +1,110 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+)
+
+// Obstacle names why a replica cannot lead or follow without a risk of losing acknowledged records.
+type Obstacle string
+
+// The obstacles. An unclean election overrides each of them but MissingMarker.
+const (
+	// AbsentReplica: the elected replica waits for replicas that may hold more than it does.
+	AbsentReplica Obstacle = "absent-replica"
+	// MissingTail: no reachable replica provably has the last acknowledged records.
+	MissingTail Obstacle = "missing-tail"
+	// MissingRange: no reachable replica has an intact copy of some offsets.
+	MissingRange Obstacle = "missing-range"
+	// MissingMarker: a MissingRange that may hold the marker of a transaction.
+	MissingMarker Obstacle = "missing-marker"
+	// CorruptLeader: the last in-sync replica is corrupt. It serves what it can read, until another one is in sync.
+	CorruptLeader Obstacle = "corrupt-leader"
+	// Diverged: a follower has committed records that its leader lacks.
+	Diverged Obstacle = "diverged"
+)
+
+// Blocked is a replica of this node that waits for another node or for an operator.
+type Blocked struct {
+	ID          ID
+	LeaderEpoch int32
+	Obstacle    Obstacle
+	Reason      string  // a sentence for the operator that includes what an unclean election would lose
+	End         int64   // of MissingTail: where the best log ends
+	Absent      []int32 // nodes that may remove the obstacle when they start
+}
+
+// obstacles records the blocked replicas of a node, and the losses that an operator has accepted. Both hold for one
+// leader epoch only.
+type obstacles struct {
+	mu       sync.Mutex
+	blocked  map[ID]Blocked
+	accepted map[ID][]Blocked
+}
+
+// Block records why a replica cannot proceed, and reports whether that is news.
+func (m *Manager) Block(b Blocked) (changed bool) {
+	o := &m.obstacles
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.blocked == nil {
+		o.blocked, o.accepted = map[ID]Blocked{}, map[ID][]Blocked{}
+	}
+	changed = o.blocked[b.ID].Reason != b.Reason
+	o.blocked[b.ID] = b
+	return changed
+}
+
+// Unblock records that a replica proceeds.
+func (m *Manager) Unblock(id ID) {
+	m.obstacles.mu.Lock()
+	defer m.obstacles.mu.Unlock()
+	delete(m.obstacles.blocked, id)
+}
+
+// Blocked lists the replicas of this node that are blocked in their partition's present leader epoch.
+func (m *Manager) Blocked() []Blocked {
+	m.obstacles.mu.Lock()
+	defer m.obstacles.mu.Unlock()
+	var all []Blocked
+	for id, b := range m.obstacles.blocked {
+		if a, ok := m.Assignment(id); ok && a.LeaderEpoch == b.LeaderEpoch && a.Leader >= 0 {
+			all = append(all, b)
+		} else {
+			delete(m.obstacles.blocked, id)
+			delete(m.obstacles.accepted, id)
+		}
+	}
+	return all
+}
+
+// Accepted reports whether an operator has accepted the loss that an obstacle protects from.
+func (m *Manager) Accepted(id ID, leaderEpoch int32, obstacle Obstacle) bool {
+	m.obstacles.mu.Lock()
+	defer m.obstacles.mu.Unlock()
+	return slices.ContainsFunc(m.obstacles.accepted[id], func(b Blocked) bool {
+		return b.LeaderEpoch == leaderEpoch && b.Obstacle == obstacle
+	})
+}
+
+// accept lets a blocked replica pass the obstacle that it has reported, and no other. It reports whether there was one.
+func (m *Manager) accept(id ID, leaderEpoch int32) bool {
+	o := &m.obstacles
+	o.mu.Lock()
+	b, blocked := o.blocked[id]
+	if blocked = blocked && b.LeaderEpoch == leaderEpoch && b.Obstacle != MissingMarker; blocked {
+		stale := func(old Blocked) bool { return old.LeaderEpoch != leaderEpoch || old.Obstacle == b.Obstacle }
+		o.accepted[id] = append(slices.DeleteFunc(o.accepted[id], stale), b)
+	}
+	o.mu.Unlock()
+	if blocked {
+		m.o.Logger.Warn("an unclean election overrides what blocked a replica", "cause", b.Reason)
+		if m.o.Accepted != nil {
+			m.o.Accepted(b)
+		}
+		if p := m.part(id); p != nil {
+			p.retry()
+		}
+	}
+	return blocked
+}
