@@ -42,6 +42,22 @@ func TestRecord(t *testing.T) {
 	}
 }
 
+// TestRecordVersion0 reads a value without tagged fields, as Kafka writes it before transaction.version 1.
+func TestRecordVersion0(t *testing.T) {
+	value, err := hex.DecodeString("0000" + "0000000000001388" + "0003" + "0000ea60" + "01" +
+		"00000001" + "000161" + "00000001" + "00000002" + "0000000000000009" + "0000000000000008")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := &Txn{
+		ID: "x", Producer: Producer{5000, 3}, Previous: -1, Next: -1, Timeout: 60_000, State: Ongoing,
+		Partitions: []Partition{{"a", 2}}, Start: 8, Changed: 9, before: -1,
+	}
+	if got, err := Parse("x", value); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v", got, err)
+	}
+}
+
 // model is what an application knows: what it was told, and which transactions it decided.
 type model struct {
 	t       *Txn
