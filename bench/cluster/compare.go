@@ -36,6 +36,13 @@ func (p *program) compare(ctx context.Context) error {
 	if err := errors.Join(p.judge(ctx), p.transactions(ctx), p.whole(ctx)); err != nil {
 		return err
 	}
+	if p.churn != nil {
+		reading, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		if err := p.churn.check(reading, p); err != nil {
+			return err
+		}
+	}
 	for _, n := range p.nodes {
 		if err := p.stop(n); err != nil {
 			return err
@@ -98,7 +105,9 @@ func (p *program) sameReplicas() error {
 	}
 	var errs []error
 	for name, copies := range replicas {
-		errs = append(errs, same(name, copies))
+		if !strings.HasPrefix(name, "churn-") { // each replica removes their records at a time of its own
+			errs = append(errs, same(name, copies))
+		}
 	}
 	return errors.Join(errs...)
 }

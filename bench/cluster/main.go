@@ -43,6 +43,7 @@ type options struct {
 	every      int
 	network    bool
 	tls        bool
+	pairs      bool
 	disk       string
 }
 
@@ -57,6 +58,8 @@ func main() {
 	flag.DurationVar(&o.limit, "for", 0, "end after this time even if rounds are left; 0 = no limit")
 	flag.StringVar(&o.fault, "fault", "", "only these, comma separated; default all of "+strings.Join(faultNames(allFaults), ", "))
 	flag.BoolVar(&o.network, "network", false, "give each node a network namespace, and lose packets between them too: "+strings.Join(faultNames(networkFaults), ", ")+"; needs root and iproute2")
+	flag.BoolVar(&o.pairs, "pairs", false,
+		"draw two faults for each round, while replicas are reassigned and records are deleted and compacted")
 	flag.BoolVar(&o.tls, "tls", false, "let the nodes talk TLS among themselves")
 	flag.DurationVar(&o.pauseMax, "pause-max", 30*time.Second, "longest time for which a node is stopped with SIGSTOP")
 	flag.IntVar(&o.producers, "producers", 6, "producing clients")
@@ -77,6 +80,12 @@ func (o *options) run() (err error) {
 	faults, err := chosen(o.fault, o.network, o.disk != "")
 	if err != nil {
 		return err
+	}
+	if o.pairs {
+		if o.fault != "" || o.network || o.disk != "" || o.nodes < 3 {
+			return errors.New("--pairs needs three nodes or more, and excludes --fault, --network and --disk")
+		}
+		faults = []fault{{"pair", strikePair}}
 	}
 	if o.network && o.disk != "" {
 		return errors.New("--network and --disk do not go together: each namespace would keep the disks of all nodes mounted")
@@ -132,6 +141,9 @@ func (p *program) repeat() string {
 	}
 	if o.network {
 		line += " --network"
+	}
+	if o.pairs {
+		line += " --pairs"
 	}
 	if o.tls {
 		line += " --tls"

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -92,12 +93,16 @@ func (p *program) initConfig() ([]byte, error) {
 		}
 	}
 	files, err := filepath.Glob(filepath.Join(o.dir, "node*", "chronik.properties"))
+	settings := node.SmallFiles
+	if o.pairs {
+		settings = slices.Concat(settings, churnSettings)
+	}
 	for _, path := range files {
 		f, openErr := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
 		if openErr != nil {
 			return nil, openErr
 		}
-		_, writeErr := fmt.Fprintf(f, "\n# so that every kind of work is soon under way\n%s\n", strings.Join(node.SmallFiles, "\n"))
+		_, writeErr := fmt.Fprintf(f, "\n# so that every kind of work is soon under way\n%s\n", strings.Join(settings, "\n"))
 		err = errors.Join(err, writeErr, f.Close())
 	}
 	return text, err

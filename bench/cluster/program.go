@@ -44,7 +44,8 @@ type program struct {
 	follow *ledger.Follow
 	copies *ledger.Transfer
 	bursts *ledger.Bursts
-	loads  int // that were started
+	churn  *churn // nil without --pairs
+	loads  int    // that were started
 
 	silences map[string][]time.Duration // by fault
 	compared int
@@ -81,6 +82,12 @@ func (p *program) start(ctx context.Context) error {
 	p.bursts = &ledger.Bursts{Seeds: p.seeds, Topic: "bursts", Partitions: int32(p.options.partitions), Name: fmt.Sprintf("%x", p.began.UnixMilli())}
 	if err := p.topic(ctx); err != nil {
 		return err
+	}
+	if p.options.pairs {
+		p.churn = &churn{}
+		if err := p.churn.create(ctx, p.adm); err != nil {
+			return err
+		}
 	}
 	return p.work()
 }
@@ -131,6 +138,11 @@ func (p *program) work() error {
 	}
 	p.copies.Start(p.options.workers)
 	p.bursts.Start(p.options.workers)
+	if p.churn != nil {
+		if err := p.churn.start(p.seeds); err != nil {
+			return err
+		}
+	}
 	return errors.Join(p.load.Start(p.options.producers), p.follow.Start(members))
 }
 
@@ -140,6 +152,9 @@ func (p *program) rest() error {
 	p.follow.Stop()
 	p.copies.Stop()
 	p.bursts.Stop()
+	if p.churn != nil {
+		p.churn.rest()
+	}
 	if unanswered > 0 {
 		return fmt.Errorf("%d records got no answer from a cluster that nobody disturbed for 30 s", unanswered)
 	}

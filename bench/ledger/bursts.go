@@ -104,7 +104,7 @@ func (b *Bursts) Check(ctx context.Context, adm *kadm.Client) error {
 	type transaction struct{ seen, count int }
 	last, all := map[stream]int{}, map[string]*transaction{}
 	var wrong error
-	err := readAll(ctx, adm, b.Seeds, b.Topic, func(r *kgo.Record) {
+	err := ReadAll(ctx, adm, b.Seeds, b.Topic, func(r *kgo.Record) {
 		var name string
 		var n, count int
 		if _, err := fmt.Sscan(string(r.Value), &name, &n, &count); err != nil {

@@ -15,7 +15,7 @@ import (
 func (l *Ledger) ReadBack(ctx context.Context, adm *kadm.Client, seeds []string, topic string, opts ...kgo.Opt) (*Verdict, error) {
 	r := l.begin() // before the ends are asked for, so that all of it must be below them
 	r.sort()
-	if err := readAll(ctx, adm, seeds, topic, func(rec *kgo.Record) { r.record(rec.Partition, rec.Offset, string(rec.Value)) }, opts...); err != nil {
+	if err := ReadAll(ctx, adm, seeds, topic, func(rec *kgo.Record) { r.record(rec.Partition, rec.Offset, string(rec.Value)) }, opts...); err != nil {
 		return nil, err
 	}
 	return r.end(), nil
@@ -24,14 +24,14 @@ func (l *Ledger) ReadBack(ctx context.Context, adm *kadm.Client, seeds []string,
 // Adopt takes everything that the topic holds as acknowledged: a later run goes on where an earlier one ended.
 func (l *Ledger) Adopt(ctx context.Context, adm *kadm.Client, seeds []string, topic string) error {
 	var bad error
-	err := readAll(ctx, adm, seeds, topic, func(rec *kgo.Record) {
+	err := ReadAll(ctx, adm, seeds, topic, func(rec *kgo.Record) {
 		bad = errors.Join(bad, l.adopt(rec.Partition, rec.Offset, string(rec.Value)))
 	})
 	return errors.Join(err, bad)
 }
 
-// readAll gives each record of a topic, up to the high watermarks of now. Markers of transactions count for how far it is.
-func readAll(ctx context.Context, adm *kadm.Client, seeds []string, topic string, each func(*kgo.Record), opts ...kgo.Opt) error {
+// ReadAll gives each record of a topic, up to the high watermarks of now. Markers of transactions count for how far it is.
+func ReadAll(ctx context.Context, adm *kadm.Client, seeds []string, topic string, each func(*kgo.Record), opts ...kgo.Opt) error {
 	want, err := ends(ctx, adm, topic)
 	if err != nil {
 		return err

@@ -124,7 +124,7 @@ func (f *Transfer) Check(ctx context.Context, adm *kadm.Client) error {
 	}
 	next := map[int32]int64{} // of the original, by partition of the copies
 	var wrong error
-	err := readAll(ctx, adm, f.Seeds, f.To, func(r *kgo.Record) {
+	err := ReadAll(ctx, adm, f.Seeds, f.To, func(r *kgo.Record) {
 		var offset int64
 		if _, err := fmt.Sscan(string(r.Value), &offset); err != nil || offset != next[r.Partition] {
 			wrong = errors.Join(wrong, fmt.Errorf("%s-%d, offset %d: committed is the copy of record %s, due is that of %d", f.To, r.Partition, r.Offset, r.Value, next[r.Partition]))
