@@ -157,6 +157,9 @@ var causes = []cause{
 		return corrupt(f) && (inDir(f, datadir.TopicsDir) || kafkaDerived(f.File))
 	},
 		"Files that are derived from the batches are damaged (%s); no record is lost, they can be rebuilt.", "chronik log reindex --dir {DIR}"},
+	{"rolled-back", has(finding.RolledBack),
+		"This directory is older than what its node had acknowledged (%s): start the node while the other nodes " +
+			"run, and it copies what it lacks from them.", "{SERVE}"},
 	{"damaged", corrupt, "%s is damaged.", ""},
 	{"disk-full", has(finding.DiskFull),
 		"The disk of %s is full, and a start needs room there: make room outside of the directory, or make the disk larger, then start the node.", "{SERVE}"},
@@ -234,6 +237,8 @@ func (t *Target) adviseForRunningNode(p *Problem) {
 	case p.Code == "journal-mended":
 		p.Diagnosis += " The running node does not need the damaged segment, and a checkpoint removes it."
 		p.Next = "chronik cluster status"
+	case p.Code == "rolled-back":
+		p.Next = "chronik cluster status"
 	case strings.Contains(p.Next, " --dir ") || p.Next == t.serve():
 		p.Diagnosis += " Stop the node first."
 	}
@@ -307,7 +312,7 @@ func (t *Target) circumstances() (out []finding.Finding) {
 		out[i].Next, out[i].Remedy = t.serve(), finding.Restart
 		out[i].Explain()
 	}
-	return slices.Concat(out, t.permissions(), t.exclusion())
+	return slices.Concat(out, t.permissions(), t.exclusion(), t.rollback())
 }
 
 // NextCommands lists every form of command that findings and diagnoses end with, with "DIR", "orders-0" and 7 in the places, so that a test

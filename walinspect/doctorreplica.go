@@ -186,6 +186,24 @@ func (t *Target) peersCouldNotRepair(f *finding.Finding) (waiting bool) {
 	return waiting
 }
 
+// rollback reports the marker of a directory that was restored from an earlier state and has not caught up yet.
+func (t *Target) rollback() []finding.Finding {
+	var marker datadir.Rollback
+	found, err := datadir.ReadMarker(t.disk, t.Root, datadir.RolledBackFile, &marker)
+	if !found || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	f := finding.Finding{
+		Code: finding.RolledBack, Verdict: finding.Corrupt, File: datadir.RolledBackFile, Record: "marker",
+		Evidence: marker.Reason, Next: t.serve(), Remedy: finding.Restart,
+	}
+	if err != nil {
+		f.Evidence = err.Error()
+	}
+	f.Explain()
+	return []finding.Finding{f}
+}
+
 // firstNames lists up to three names and counts the rest.
 func firstNames(names []string) string {
 	const most = 3

@@ -85,6 +85,8 @@ var adviceCases = []adviceCase{
 	{doctor: "log-damaged", fault: stopNode + "flip $LOG @value-7"},
 	{doctor: "undecided", nodes: singleOnly, fault: killNode + "rot $DIR"},
 	{doctor: "derived-damaged", fault: stopNode + "flip $DIR/topics/orders-0/00000000000000000000.timeindex 3"},
+	{doctor: "rolled-back", nodes: memberOnly, fault: killNode + "send 5; " +
+		`exec sh -c 'echo ''{"reason":"restored","raft":true}'' >$DIR/rolled-back.json'`},
 	{doctor: "torn-tail", fault: "exits 0 produce torn --create x; " + killNode + "tear $DIR"},
 	{doctor: "sums", fault: stopNode + "rm $DIR/topics/orders-0/chronik.sums"},
 	{doctor: "copy", fault: killNode + "flip $DIR/identity.0 60"},

@@ -35,6 +35,12 @@ func Collect(fsys vfs.FS, dir string, now time.Time) (*Survivor, error) {
 	if s.Group, s.Problem, err = group(fsys, raft, id.DirectoryID); err != nil {
 		return fail(err)
 	}
+	var rollback datadir.Rollback
+	if found, err := datadir.ReadMarker(fsys, dir, datadir.RolledBackFile, &rollback); err != nil {
+		s.Rollback = &datadir.Rollback{Reason: err.Error(), Raft: true}
+	} else if found {
+		s.Rollback = &rollback
+	}
 	if err := s.collectPartitions(vfs.NewOverlay(fsys), dir, id.DirectoryID); err != nil {
 		return fail(err)
 	}

@@ -37,6 +37,7 @@ type Recovery struct {
 
 	// MayBeStale says that the members whose Raft state is gone are a majority. They may have removed the survivors
 	// from every ISR and acknowledged more records, and nothing on a survivor's disk would show it.
+	// It is also set if a survivor's directory was rolled back.
 	MayBeStale bool   `json:"may_be_stale,omitempty"`
 	LastKnown  uint64 `json:"last_known_index,omitempty"` // of the best survivor's Raft log
 }
@@ -146,7 +147,13 @@ func (d *decision) members(all []*Survivor) error {
 		if !slices.Contains(known, s.Member.Member) || b != nil && b.Directory != [16]byte{} && hexID(b.Directory) != s.Directory {
 			return fmt.Errorf("%w: %s, the directory of %s, is none of the group's any more, as %s knows: leave it out", ErrRefused, s.Path, s.Member, d.best.Member)
 		}
-		alive[s.Member.Member], voting[s.Member.Member] = true, s.Group != nil
+		alive[s.Member.Member] = true
+		voting[s.Member.Member] = s.Group != nil && (s.Rollback == nil || !s.Rollback.Raft)
+		if s.Rollback != nil {
+			d.MayBeStale = true
+			d.Lacks = append(d.Lacks, fmt.Sprintf("%s was restored from an earlier state and lacks some of what it "+
+				"had acknowledged: %s", s.Member, s.Rollback.Reason))
+		}
 		if b != nil {
 			d.survivors[s.Node] = s
 		}
@@ -170,7 +177,8 @@ func (d *decision) members(all []*Survivor) error {
 		gone[m] = !voting[m]
 	}
 	// A learner of the survivors' configuration may have been promoted since, but only by a majority of its voters.
-	d.MayBeStale, d.LastKnown = majority(g.Voters, gone) || majority(g.Outgoing, gone), g.Last
+	d.MayBeStale = d.MayBeStale || majority(g.Voters, gone) || majority(g.Outgoing, gone)
+	d.LastKnown = g.Last
 	for _, m := range known {
 		if !alive[m] && !slices.ContainsFunc(d.Dead, func(o Member) bool { return o.Member == m }) {
 			d.Dead = append(d.Dead, member(image, m))

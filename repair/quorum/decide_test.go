@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metapb"
 	"chronik.dev/chronik/broker/vfs"
@@ -194,6 +195,17 @@ func TestFiles(t *testing.T) {
 	}
 	if _, err := LoadRecovery(vfs.OS, filepath.Join(dir, "edited.json")); !errors.Is(err, ErrFile) || !strings.Contains(err.Error(), "edited") {
 		t.Fatalf("an edited plan: %v", err)
+	}
+}
+
+// TestRolledBackSurvivor: a member that must not vote makes no majority, and does not prove that nothing is lost.
+func TestRolledBackSurvivor(t *testing.T) {
+	s := five(t)
+	restored := survivor(t, s, 2, 2, 50)
+	restored.Rollback = &datadir.Rollback{Reason: "its log had reached index 90", Raft: true}
+	r := decided(t, restored, survivor(t, s, 3, 2, 90), survivor(t, s, 4, 2, 90))
+	if r.Survivors[0].Node == 2 || r.Fates[2].Lost != Unknown {
+		t.Errorf("survivors %v, fate %+v", r.Survivors, r.Fates[2])
 	}
 }
 

@@ -43,7 +43,7 @@ func (d *decision) partitions(before *metadata.Image) {
 		}
 	}
 	if d.MayBeStale {
-		d.Lacks = append(d.Lacks, "the lost nodes were a majority and may have continued without the survivors: "+
+		d.Lacks = append(d.Lacks, "the lost nodes may have continued beyond what the survivors have: "+
 			"records and topics that they acknowledged after the survivors stopped or lost contact are lost, "+
 			"also with acks=all, and their number is unknown")
 	}

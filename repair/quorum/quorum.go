@@ -15,6 +15,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"chronik.dev/chronik/broker/datadir"
 )
 
 // Member is one node of the metadata group.
@@ -60,6 +62,9 @@ type Survivor struct {
 	Group      *Group `json:"group"`             // nil: its Raft state is damaged
 	Problem    string `json:"problem,omitempty"` // why
 	Partitions []Copy `json:"partitions"`        // by topic and number
+
+	// Rollback is set if the node has learned that this directory is older than what it had acknowledged.
+	Rollback *datadir.Rollback `json:"rollback,omitempty"`
 }
 
 // Group is the state of the metadata group as one member has it.
