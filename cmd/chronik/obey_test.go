@@ -194,12 +194,18 @@ var statusAdvice = []struct {
 		})
 		return true
 	}},
-	{`: (chronik partition elect \S+ --unclean)$`, func(o operator, m []string) bool {
+	{`(?:^|: )(chronik partition elect \S+ --unclean)$`, func(o operator, m []string) bool {
 		text, err := o.try(m[1] + " --yes") // it fails until a replica's node has registered
 		if err == nil {
 			o.note(text)
 		}
 		return err == nil
+	}},
+	{`^stop node 1, and run there: (chronik .*)`, func(o operator, m []string) bool {
+		o.stop("1")
+		o.do(m[1])
+		o.start("1")
+		return true
 	}},
 	{`^on node 1: (chronik doctor .*)`, func(o operator, m []string) bool {
 		o.obeyDoctor(m[1])
@@ -292,6 +298,9 @@ var lossStatements = []*regexp.Regexp{
 	regexp.MustCompile(`lost: +orders-0 offsets (\d+)-(\d+)`),
 	regexp.MustCompile(`orders-0: records from (\d+) on()`),
 	regexp.MustCompile(`orders-0 .* from offset (\d+) on() is lost`),
+	regexp.MustCompile(`orders-0 .* with this loss: .* offsets (\d+) to (\d+)`),
+	regexp.MustCompile(`orders-0 .* with this loss: .* from offset (\d+) on()`),
+	regexp.MustCompile(`orders-0 .* with this loss: .* an unknown number of records()()`),
 }
 
 func cmdAccount(ts *testscript.TestScript, _ bool, args []string) {
