@@ -63,6 +63,7 @@ func (b *Broker) tellOthers() {
 				sent := time.Now()
 				if response, err := b.network.Beat(ctx, other.Member, r); err == nil { // the next round repeats it
 					b.observeClock(other.NodeID, sent, response)
+					b.compareRunning(other.NodeID, response)
 				}
 			})
 		}

@@ -185,8 +185,7 @@ func (b *Broker) verify(r probed) {
 		p.told.RaftIndex = max(p.told.RaftIndex, r.GetHighestRaftIndex())
 		b.compareWAL()
 		if !p.newMember && p.raftIndex < r.GetHighestRaftIndex() {
-			b.suspend(fmt.Errorf("%w: its Raft log ends at index %d, and node %d knows that it had reached %d",
-				errOldDisk, p.raftIndex, r.node.ID, r.GetHighestRaftIndex()))
+			b.suspend(raftRolledBack(p.raftIndex, r.node.ID, r.GetHighestRaftIndex()))
 		}
 		if p.suspended != nil || !p.newMember && (b.saysRemoved(r) || b.hasOtherLeader(r)) {
 			return

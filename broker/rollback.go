@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/consensus"
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/peerpb"
 )
 
 // A member whose Raft log was rolled back has forgotten votes and acknowledgements. It is suspended: it exchanges no
@@ -223,9 +224,32 @@ func (b *Broker) compareWAL() {
 		return
 	}
 	b.markRollback(errOldDisk, false)
-	b.tell(datadir.WalDir, "", fmt.Sprintf("the WAL ended at LSN %d at startup, and had reached %d: the disk was "+
+	b.tell(datadir.WalDir, "", fmt.Sprintf("the WAL had reached LSN %[2]d, and was found at %[1]d: the disk was "+
 		"restored to an older state; its replicas copy what they lack from other nodes", p.lsn, p.told.JournalLSN),
 		errOldDisk)
+}
+
+// compareRunning detects a rollback of a running node, as when a virtual machine is reverted with its memory: a
+// verified member remembers more than the logs hold now.
+func (b *Broker) compareRunning(node int32, r *peerpb.BeatResponse) {
+	if !b.ready.Load() {
+		return // a new member may not have caught up with its predecessor
+	}
+	p := &b.probes
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lsn := uint64(b.journal.Synced()); lsn < r.GetHighestLsn() {
+		p.lsn, p.told.JournalLSN = lsn, r.GetHighestLsn()
+		b.compareWAL()
+	}
+	if last := b.raft.Status().LastIndex; last < r.GetHighestRaftIndex() && !p.newMember {
+		b.suspend(raftRolledBack(last, node, r.GetHighestRaftIndex()))
+	}
+}
+
+func raftRolledBack(last uint64, witness int32, had uint64) error {
+	return fmt.Errorf("%w: its Raft log ends at index %d, and node %d knows that it had reached %d",
+		errOldDisk, last, witness, had)
 }
 
 // rollbackRegistered records that the metadata has a registration that reported the rollback.

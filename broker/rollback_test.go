@@ -256,18 +256,31 @@ func TestLostRaftNeverBootstraps(t *testing.T) {
 	}
 }
 
-// A peer that comes up after the node has registered can still reveal that its WAL was rolled back.
+// A rollback of the WAL is registered also if it shows after the node has registered.
 func TestRollbackNoticedLate(t *testing.T) {
 	t.Parallel()
-	m := newMembers(t, 1, 2, 3)
-	m.threeVote()
-	id, leader := m.follower()
-	n, witness := m.nodes[id], m.nodes[leader]
-	epoch := n.Image().Brokers[id].Epoch
-	n.verify(probed{node: peer.Node{ID: 9, Member: 9}, BeatResponse: &peerpb.BeatResponse{HighestLsn: 1 << 40}})
-	m.await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
-	if !n.oldDisk.Load() || n.Err() != nil {
-		t.Errorf("rolled back: %v, error: %v", n.oldDisk.Load(), n.Err())
+	for name, reveal := range map[string]func(n, witness *member){
+		"by a peer that starts later": func(n, _ *member) {
+			n.verify(probed{node: peer.Node{ID: 9, Member: 9}, BeatResponse: &peerpb.BeatResponse{HighestLsn: 1 << 40}})
+		},
+		"after a revert of the running machine": func(n, witness *member) {
+			witness.extents.Tell(n.Identity().DirectoryID, controller.Extent{JournalLSN: 1 << 40})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newMembers(t, 1, 2, 3)
+			m.threeVote()
+			id, leader := m.follower()
+			n, witness := m.nodes[id], m.nodes[leader]
+			m.await("the witness probed", func() bool { return n.isVerified(witness.Identity().MemberID) })
+			epoch := n.Image().Brokers[id].Epoch
+			reveal(n, witness)
+			m.await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
+			if !n.oldDisk.Load() || n.Err() != nil {
+				t.Errorf("rolled back: %v, error: %v", n.oldDisk.Load(), n.Err())
+			}
+		})
 	}
 }
 
