@@ -44,7 +44,8 @@ func clockStatus(p controller.ClockPause) ClockStatus {
 	const confirm = "chronik config set cluster chronik.clock.confirmed=$(date -u +%FT%TZ)"
 	switch {
 	case p.SkewMs != 0:
-		return ClockStatus{p.String(), true, "correct the wrong clock (timedatectl status), which ends the pause"}
+		return ClockStatus{p.String(), true,
+			"correct the wrong clock (timedatectl status); if the paused node's clock is the right one: " + confirm}
 	case p.SteadyMs > 0:
 		return ClockStatus{p.String(), false, "the pause ends after a day; if the clock is right, end it now: " + confirm}
 	}

@@ -20,6 +20,15 @@ type Unserved struct {
 	Stopped []Stopped `json:"stopped,omitempty"`
 	Blocked []Blocked `json:"blocked,omitempty"`
 	Full    string    `json:"full,omitempty"` // why it takes no records for want of room
+
+	Clock *ClockPause `json:"clock,omitempty"`
+}
+
+// ClockPause says why a node deletes nothing by time.
+type ClockPause struct {
+	Reason string `json:"reason"`
+	Skewed bool   `json:"skewed"` // its clock disagrees with the other nodes'
+	Next   string `json:"next"`
 }
 
 // Stopped is a partition that a node has and does not serve.
@@ -40,6 +49,9 @@ type Blocked struct {
 // tellUnserved adds the field, if there is anything to tell.
 func tellUnserved(b *broker.Broker, dir *kmsg.DescribeLogDirsResponseDir) {
 	u := Unserved{Full: b.Full()}
+	if c := b.Clock(); c.Paused != "" {
+		u.Clock = &ClockPause{c.Paused, c.Skewed, c.Next}
+	}
 	for _, p := range b.StoppedPartitions() {
 		if len(u.Stopped) < maxStopped {
 			u.Stopped = append(u.Stopped, Stopped{p.Topic, p.Partition, p.Stopped, p.Command})

@@ -33,6 +33,7 @@ type clusterStatus struct {
 	UnderMinISR     []partition      `json:"under_min_isr"`    // fewer replicas in sync than acks=all needs
 	UnderReplicated []partition      `json:"under_replicated"` // fewer replicas in sync than there are
 	FullDisks       []int32          `json:"disks_full"`       // nodes that refuse records for want of room
+	ClockPauses     []clockPause     `json:"clock_pauses"`     // nodes that delete nothing by time
 	Groups          int              `json:"groups"`
 	Unstable        []string         `json:"groups_unstable"` // rebalancing, or dead
 	Transactions    int              `json:"transactions_open"`
@@ -110,7 +111,7 @@ func (s *session) status() (*clusterStatus, error) {
 		Verdict: healthy, Cluster: meta.Cluster, Controller: meta.Controller, Brokers: len(meta.Brokers), Topics: len(meta.Topics),
 		Silent: []int32{}, Offline: []partition{}, Stopped: []stoppedReplica{}, UnderMinISR: []partition{}, UnderReplicated: []partition{}, FullDisks: []int32{}, Unstable: []string{}, Next: []string{},
 	}
-	st.Blocked = []blockedReplica{}
+	st.Blocked, st.ClockPauses = []blockedReplica{}, []clockPause{}
 	s.nodes(st, &meta)
 	s.fenced(st)
 	s.unserved(st)
@@ -128,10 +129,12 @@ func (s *session) status() (*clusterStatus, error) {
 	case len(st.Offline)+len(st.UnderMinISR) > 0 || st.Controller < 0 || st.refuses(),
 		slices.ContainsFunc(st.Blocked, blockedReplica.stopsClients):
 		st.Verdict = broken
-	case len(st.Silent)+len(st.Stopped)+len(st.Blocked)+len(st.UnderReplicated)+len(st.down())+len(st.FullDisks) > 0:
+	case len(st.Silent)+len(st.Stopped)+len(st.Blocked)+len(st.UnderReplicated)+len(st.down())+len(st.FullDisks) > 0,
+		st.clocksDisagree():
 		st.Verdict = degraded
 	}
 	st.advise(&meta)
+	st.adviseClocks()
 	return st, nil
 }
 
@@ -406,6 +409,7 @@ func (st *clusterStatus) text(w io.Writer) error {
 		}
 	}
 	st.explainBlocked(w)
+	st.explainClocks(w)
 	for i, r := range st.Stopped {
 		if i == 3 {
 			fmt.Fprintf(w, "and %s more\n", output.Counted(len(st.Stopped)-i, "stopped replica"))

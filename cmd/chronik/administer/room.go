@@ -24,6 +24,9 @@ func (s *session) unserved(st *clusterStatus) {
 			continue
 		}
 		told := kafka.UnservedOf(dirs)
+		if told.Clock != nil {
+			st.ClockPauses = append(st.ClockPauses, clockPause{n.ID, *told.Clock})
+		}
 		if told.Full != "" || s.full(n.ID, dirs) {
 			st.FullDisks = append(st.FullDisks, n.ID)
 		}

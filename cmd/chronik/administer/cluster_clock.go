@@ -1,0 +1,35 @@
+package administer
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"chronik.dev/chronik/broker/kafka"
+)
+
+// clockPause is a node that deletes nothing by time because it distrusts its clock.
+type clockPause struct {
+	Node int32 `json:"node_id"`
+	kafka.ClockPause
+}
+
+// clocksDisagree reports whether a clock is known to be wrong. A pause after a jump is only a precaution: a single
+// node has one after each weekend of downtime.
+func (st *clusterStatus) clocksDisagree() bool {
+	return slices.ContainsFunc(st.ClockPauses, func(p clockPause) bool { return p.Skewed })
+}
+
+func (st *clusterStatus) adviseClocks() {
+	for _, p := range st.ClockPauses {
+		if !slices.Contains(st.Next, p.Next) {
+			st.Next = append(st.Next, p.Next)
+		}
+	}
+}
+
+func (st *clusterStatus) explainClocks(w io.Writer) {
+	for _, p := range st.ClockPauses {
+		fmt.Fprintf(w, "deletion by time is paused on node %d: %s\n", p.Node, p.Reason)
+	}
+}
