@@ -118,7 +118,8 @@ func sharedAddress(me peer.Identity, own string, first, second []asked) string {
 		case !listsOthers && p.address != own:
 			return "only this node responds at " + p.address + next
 		case !listsSelf && p.PeersDigest != "" && p.PeersDigest == me.PeersDigest:
-			return fmt.Sprintf("node %d has the same chronik.peers, in which this node does not find itself%s", p.NodeID, next)
+			return fmt.Sprintf("node %d has the same chronik.peers, in which this node does not find itself%s",
+				p.NodeID, next)
 		}
 	}
 	return ""

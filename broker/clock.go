@@ -47,7 +47,8 @@ func clockStatus(p controller.ClockPause) ClockStatus {
 		return ClockStatus{p.String(), true,
 			"correct the wrong clock (timedatectl status); if the paused node's clock is the right one: " + confirm}
 	case p.SteadyMs > 0:
-		return ClockStatus{p.String(), false, "the pause ends after a day; if the clock is right, end it now: " + confirm}
+		return ClockStatus{p.String(), false,
+			"the pause ends after a day; if the clock is right, end it now: " + confirm}
 	}
 	return ClockStatus{}
 }

@@ -86,23 +86,29 @@ func TestClockPauseSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	m := reserve(t, 1)
 	m.peers = ""
-	m.settings = []string{"min.insync.replicas=1", "offsets.topic.num.partitions=1", "offsets.retention.check.interval.ms=5"}
+	m.settings = []string{
+		"min.insync.replicas=1", "offsets.topic.num.partitions=1", "offsets.retention.check.interval.ms=5",
+	}
 	m.start(map[int32]*vfs.Mem{1: vfs.NewMem(1)})
 	m.expiringTopic()
 	if err := m.nodes[1].EnsureOffsetsTopic(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	m.await("an offset committed", func() bool {
-		commit := &kmsg.OffsetCommitRequest{Version: 9, Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+		commit := &kmsg.OffsetCommitRequest{Version: 9, Group: "g", Generation: -1}
+		commit.Topics = []kmsg.OffsetCommitRequestTopic{
 			{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
-		}}
+		}
 		done := make(chan int16, 1)
-		m.nodes[1].Groups().OffsetCommit(commit, func(r *kmsg.OffsetCommitResponse) { done <- r.Topics[0].Partitions[0].ErrorCode })
+		m.nodes[1].Groups().OffsetCommit(commit, func(r *kmsg.OffsetCommitResponse) {
+			done <- r.Topics[0].Partitions[0].ErrorCode
+		})
 		return <-done == 0
 	})
 	committed := func() (offset int64) {
 		m.await("the group loaded", func() bool {
-			fetch := &kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}}
+			fetch := &kmsg.OffsetFetchRequest{Version: 7, Group: "g"}
+			fetch.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 			done := make(chan *kmsg.OffsetFetchResponse, 1)
 			m.nodes[1].Groups().OffsetFetch(fetch, func(r *kmsg.OffsetFetchResponse) { done <- r })
 			r := <-done
@@ -120,12 +126,14 @@ func TestClockPauseSurvivesRestart(t *testing.T) {
 		m.start(map[int32]*vfs.Mem{1: m.cut(1)})
 		committed()
 		time.Sleep(100 * time.Millisecond) // gives offset expiry its turns
-		if status := m.nodes[1].Clock(); !m.retained() || committed() != 1 || !strings.Contains(status.Next, "chronik.clock.confirmed") {
+		status := m.nodes[1].Clock()
+		if !m.retained() || committed() != 1 || !strings.Contains(status.Next, "chronik.clock.confirmed") {
 			t.Fatalf("start %d: record retained %v, offset %d, %+v", start+1, m.retained(), committed(), status)
 		}
 	}
 	confirm := func(value string) error {
-		return m.nodes[1].AlterConfigs(t.Context(), BrokerResource, "", []ConfigOp{{Key: "chronik.clock.confirmed", Value: &value}}, false)
+		ops := []ConfigOp{{Key: "chronik.clock.confirmed", Value: &value}}
+		return m.nodes[1].AlterConfigs(t.Context(), BrokerResource, "", ops, false)
 	}
 	if err := confirm("now"); err == nil {
 		t.Error("a value that is no time was accepted")

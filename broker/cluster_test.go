@@ -102,8 +102,8 @@ func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Minute)
 	defer cancel()
 	n.Broker, err = Open(ctx, Options{
-		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(cmp.Or(m.log, slog.DiscardHandler)), Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id],
-		Now: m.clocks[id],
+		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(cmp.Or(m.log, slog.DiscardHandler)),
+		Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id], Now: m.clocks[id],
 	})
 	if err != nil {
 		return n, err

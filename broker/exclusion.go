@@ -106,7 +106,8 @@ func (b *Broker) checkOriginal(ctx context.Context, addresses []string) error {
 		}
 		return b.exclude(datadir.Exclusion{Reason: fmt.Sprintf(
 			"%s and the data directory of node %d at %s are copies of each other, and that node was running; "+
-				"no record here was removed. To use this copy instead, stop that node for good, remove %s and start again",
+				"no record here was removed. To use this copy instead, stop that node for good, "+
+				"remove %s and start again",
 			b.dir.Path(), other.NodeID, other.address, words.Quote(b.dir.Path(datadir.ExcludedFile)))})
 	}
 	return nil

@@ -64,7 +64,8 @@ func TestAdmissionRefusals(t *testing.T) {
 	m, single := newMembers(t, 1, 2), reserve(t, 1)
 	single.peers = ""
 	single.start(map[int32]*vfs.Mem{1: vfs.NewMem(1)})
-	for want, n := range map[string]*member{"runs with another data directory": m.nodes[1], "set chronik.peers": single.nodes[1]} {
+	asked := map[string]*member{"runs with another data directory": m.nodes[1], "set chronik.peers": single.nodes[1]}
+	for want, n := range asked {
 		m.await("a refusal that says: "+want, func() bool {
 			if r := n.Image().Brokers[2]; r != nil && r.Fenced {
 				return false
@@ -152,7 +153,8 @@ func TestRejoinedNodeQuarantinesUnassignedReplica(t *testing.T) {
 	m.spread("t")
 	disk := m.cut(3)
 	m.await("the replica assigned elsewhere", func() bool {
-		m.nodes[1].Reassign(t.Context(), []Reassignment{{TopicPartition: TopicPartition{"t", 0}, Replicas: []int32{1, 2}}})
+		move := Reassignment{TopicPartition: TopicPartition{"t", 0}, Replicas: []int32{1, 2}}
+		m.nodes[1].Reassign(t.Context(), []Reassignment{move})
 		return len(m.nodes[1].Image().Topics["t"].Partitions[0].Replicas) == 2
 	})
 	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
@@ -161,7 +163,8 @@ func TestRejoinedNodeQuarantinesUnassignedReplica(t *testing.T) {
 	m.start(map[int32]*vfs.Mem{3: disk})
 	m.await("the replica closed", func() bool { return len(m.nodes[3].allLogs()) == 0 })
 	if !slices.ContainsFunc(disk.Files(), func(name string) bool {
-		return strings.Contains(name, datadir.QuarantineDir) && strings.Contains(name, "t-0") && strings.HasSuffix(name, ".log")
+		return strings.Contains(name, datadir.QuarantineDir) && strings.Contains(name, "t-0") &&
+			strings.HasSuffix(name, ".log")
 	}) {
 		t.Errorf("the replica is not in quarantine/: %v", disk.Files())
 	}
@@ -192,7 +195,8 @@ func TestSingleNodeRejectsProposals(t *testing.T) {
 	})
 	defer network.Close()
 	network.Know(to)
-	command, err := metadata.NewProposer([16]byte{9}).Encode(time.Now().UnixMilli(), &metapb.AllocateProducerIds{Count: 1})
+	proposer := metadata.NewProposer([16]byte{9})
+	command, err := proposer.Encode(time.Now().UnixMilli(), &metapb.AllocateProducerIds{Count: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +216,8 @@ func TestSingleNodeRejectsProposals(t *testing.T) {
 // An empty node bootstraps no cluster on responses from an address that several nodes may share.
 func TestSharedAddress(t *testing.T) {
 	node := func(id int32, address, digest string) asked {
-		return asked{address: address, Identity: peer.Identity{NodeID: id, DirectoryID: [16]byte{byte(id)}, PeersDigest: digest}}
+		identity := peer.Identity{NodeID: id, DirectoryID: [16]byte{byte(id)}, PeersDigest: digest}
+		return asked{address: address, Identity: identity}
 	}
 	me := node(1, "n1", "same")
 	for name, c := range map[string]struct {
@@ -226,13 +231,15 @@ func TestSharedAddress(t *testing.T) {
 		"only itself":          {first: []asked{node(1, "service", "same")}, want: "only this node"},
 		"only another node":    {first: []asked{node(2, "service", "same")}, want: "does not find itself"},
 		"alternating nodes": {
-			first: []asked{me, node(2, "service", "same")}, second: []asked{me, node(3, "service", "same")}, want: "changes",
+			first: []asked{me, node(2, "service", "same")}, second: []asked{me, node(3, "service", "same")},
+			want: "changes",
 		},
 	} {
 		if c.second == nil {
 			c.second = c.first
 		}
-		if got := sharedAddress(me.Identity, "n1", c.first, c.second); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		got := sharedAddress(me.Identity, "n1", c.first, c.second)
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}

@@ -44,6 +44,7 @@ func TestLeaveMovesLeadership(t *testing.T) {
 		t.Fatal("the node handed nothing over")
 	}
 	if p := n.Image().Topics["t"].Partitions[0]; p.Leader == id || p.Leader < 0 || n.Controller() == id {
-		t.Errorf("after node %d has left, node %d leads the partition and node %d the quorum", id, p.Leader, n.Controller())
+		t.Errorf("after node %d has left, node %d leads the partition and node %d the quorum",
+			id, p.Leader, n.Controller())
 	}
 }

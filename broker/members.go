@@ -46,7 +46,8 @@ func (b *Broker) join(ctx context.Context, cluster invitation) error {
 			}
 			if err.Error() != told[address] && address != b.peerAt {
 				told[address] = err.Error()
-				b.logger.Warn("not in the cluster yet; it is tried again", "cluster", cluster.id, "address", address, "error", err)
+				b.logger.Warn("not in the cluster yet; it is tried again",
+					"cluster", cluster.id, "address", address, "error", err)
 			}
 		}
 		arrived, cancel := context.WithTimeout(ctx, wait)
@@ -88,8 +89,8 @@ func (b *Broker) admit(ctx context.Context, from peer.Node) (*peerpb.JoinRespons
 	}
 	group, image := b.raft.Status(), b.Image()
 	if b.suspension() != nil || image.ClusterID == "" {
-		return refuse("node %d has no usable metadata either, and waits for the other nodes; if most nodes have lost theirs, "+
-			"stop all nodes and run `chronik recover collect` on the others", b.nodeID)
+		return refuse("node %d has no usable metadata either, and waits for the other nodes; "+
+			"if most nodes have lost theirs, stop all nodes and run `chronik recover collect` on the others", b.nodeID)
 	}
 	if group.Leader != group.MemberID {
 		leader := memberOf(image, group.Leader)
@@ -111,7 +112,8 @@ func (b *Broker) admit(ctx context.Context, from peer.Node) (*peerpb.JoinRespons
 	case from.ID == b.nodeID || old != nil && !old.Fenced && old.Directory != from.Directory:
 		return refuse("node.id %d belongs to a node that runs with another data directory; give this one its own node.id, or stop the other", from.ID)
 	case old != nil && !old.Fenced && old.Peer != from.Address && b.network.Connected(old.Member):
-		return refuse("node %d runs at %s on a copy of this data directory; stop one of the two for good", from.ID, old.Peer)
+		return refuse("node %d runs at %s on a copy of this data directory; stop one of the two for good",
+			from.ID, old.Peer)
 	case slices.Contains(group.ConfState.GetVoters(), from.Member):
 		return refuse("member %x votes already, and its data directory is empty: remove identity.0 and identity.1 there, so that it joins as a new disk", from.Member)
 	}

@@ -21,7 +21,8 @@ func reserve(t *testing.T, ids ...int32) *members {
 	for _, id := range ids {
 		var l net.Listener
 		err := errors.New("not tried")
-		for try := 0; err != nil && try < 100; try++ { // below the ports that the kernel gives to clients: the node will want its own again
+		// The range is below the ephemeral ports, because a node needs its port again after a restart.
+		for try := 0; err != nil && try < 100; try++ {
 			port := 25000 + rand.IntN(3500)
 			if _, taken := reservedPorts.LoadOrStore(port, true); !taken {
 				t.Cleanup(func() { reservedPorts.Delete(port) })

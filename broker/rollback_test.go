@@ -285,7 +285,8 @@ func TestRollbackNoticedLate(t *testing.T) {
 }
 
 func TestMayResume(t *testing.T) {
-	self := consensus.Status{MemberID: 1, LastTerm: 2, LastIndex: 10, ConfState: &raftpb.ConfState{Voters: []uint64{3, 1, 2}}}
+	self := consensus.Status{MemberID: 1, LastTerm: 2, LastIndex: 10}
+	self.ConfState = &raftpb.ConfState{Voters: []uint64{3, 1, 2}}
 	voter := func(member, term, index uint64, suspended bool) probed {
 		return probed{node: peer.Node{Member: member}, BeatResponse: &peerpb.BeatResponse{
 			Voters: []uint64{1, 2, 3}, LastTerm: term, LastIndex: index, Suspended: suspended,
@@ -327,7 +328,8 @@ func TestResumedMemberElectsOnlyTheBestLog(t *testing.T) {
 		{raftpb.MsgPreVote, 99, false}, {raftpb.MsgVote, 99, false}, {raftpb.MsgVote, 100, true},
 		{raftpb.MsgPreVoteResp, 100, false}, {raftpb.MsgApp, 1, true},
 	} {
-		if got := n.mayElect(&raftpb.Message{Type: c.kind.Enum(), LogTerm: new(uint64(50)), Index: &c.index}); got != c.want {
+		message := &raftpb.Message{Type: c.kind.Enum(), LogTerm: new(uint64(50)), Index: &c.index}
+		if got := n.mayElect(message); got != c.want {
 			t.Errorf("%v at index %d: %v, want %v", c.kind, c.index, got, c.want)
 		}
 	}

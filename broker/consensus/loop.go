@@ -137,7 +137,8 @@ func (n *Node) diverged(m *raftpb.Message) error {
 	}
 	if own, err := n.storage.Term(index); err == nil && own != term { // an error: it is compacted
 		return fmt.Errorf("%w: entry %d has term %d here and term %d on member %x. To follow that leader, "+
-			"move %s away and start again. To keep this node's metadata, stop all nodes and run `chronik recover collect` here",
+			"move %s away and start again. To keep this node's metadata, stop all nodes and "+
+			"run `chronik recover collect` here",
 			ErrDiverged, index, own, term, m.GetFrom(), n.o.Dir)
 	}
 	return nil

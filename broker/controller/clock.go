@@ -38,7 +38,8 @@ func (p ClockPause) String() string {
 	case p.SteadyMs > 0 && p.Running:
 		return fmt.Sprintf("the clock jumped by %v", duration(p.JumpMs))
 	case p.SteadyMs > 0:
-		return fmt.Sprintf("the clock moved by %v while the node was down, and no other node confirms it", duration(p.JumpMs))
+		return fmt.Sprintf("the clock moved by %v while the node was down, and no other node confirms it",
+			duration(p.JumpMs))
 	}
 	return ""
 }

@@ -31,7 +31,10 @@ func TestIsolatedNodeReturnsNoOffsets(t *testing.T) {
 		return receive[*kmsg.OffsetFetchResponse](p, fetch, p.corr).ErrorCode,
 			receive[*kmsg.ListOffsetsResponse](q, list, q.corr).Topics[0].Partitions[0].ErrorCode
 	}
-	eventually(t, "node 1 returns offsets", func() bool { fetched, listed := codes(); return fetched == 0 && listed == 0 })
+	eventually(t, "node 1 returns offsets", func() bool {
+		fetched, listed := codes()
+		return fetched == 0 && listed == 0
+	})
 	for _, id := range []int32{2, 3} {
 		_ = c.ports[id].Shutdown(t.Context())
 		c.nodes[id].stop()

@@ -61,8 +61,8 @@ func (l *link) learn(node Node) (refusal, runningAt string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if node.Address != l.node.Address && l.connected.Load() {
-		return fmt.Sprintf("%s runs at %s: is the node at %s a copy of its data directory?", l.node, l.node.Address, node.Address),
-			l.node.Address
+		return fmt.Sprintf("%s runs at %s: is the node at %s a copy of its data directory?",
+			l.node, l.node.Address, node.Address), l.node.Address
 	}
 	l.take(node)
 	return "", ""
