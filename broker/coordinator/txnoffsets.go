@@ -108,6 +108,9 @@ func (s *shard) commitInside(req *kmsg.OffsetCommitRequest, offsets []pendingOff
 	if req.Generation >= 0 || req.MemberID != "" || req.InstanceID != nil { // who says nothing of a member consumes without group management, or is an old client
 		e, code = s.groupForCommit(req, offsets)
 	}
+	if e != nil && e.State() == group.Dead { // being deleted; the producer retries
+		code = group.NotAvailable
+	}
 	if code == group.RebalanceInProgress { // the member has the new generation; only plain commits wait for SyncGroup
 		code = group.None
 	}

@@ -137,3 +137,23 @@ func TestTxnOffsetsFollowTheLog(t *testing.T) {
 		})
 	}
 }
+
+// TestTxnOffsetCommitDuringDelete: a group that is being deleted takes no transactional offsets, which would outlive it.
+func TestTxnOffsetCommitDuringDelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(newMemory())
+		defer n.Close()
+		n.load(t)
+		n.commit("g", "t", 0, 1)
+		n.store.held = true
+		n.DeleteGroups(&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}, func(*kmsg.DeleteGroupsResponse) {})
+		code := make(chan group.Code, 1)
+		go func() { code <- n.commitInTxn("", -1) }()
+		synctest.Wait()
+		n.store.release()
+		if got := <-code; got != group.NotAvailable {
+			t.Fatalf("error code %d", got)
+		}
+		n.endTxn(true)
+	})
+}
