@@ -143,7 +143,8 @@ func (c *comparison) counts(o *Summary) bool {
 		return false
 	}
 	discarded := c.a.UncleanEpoch != 0 && o.lastEpoch() < c.a.UncleanEpoch && !c.unclean
-	return !discarded || o.Reported || slices.Contains(c.a.ISR, o.Node)
+	// A replica that left the ISR because it is damaged still counts while nothing has been written since.
+	return !discarded || o.Reported && c.Own.lastEpoch() < c.a.UncleanEpoch || slices.Contains(c.a.ISR, o.Node)
 }
 
 // better reports whether o should lead instead of the best replica so far.
@@ -154,7 +155,8 @@ func (c *comparison) better(o, best *Summary) bool {
 	case best.End > common && best.HighWatermark > common:
 		return false // if o has committed records there too, o refuses to truncate them, and an operator decides
 	case o.End > common && o.HighWatermark > common:
-		return true
+		// Records of a newer epoch may be committed too, though the high watermark on this disk does not show it.
+		return best.End <= common || o.lastEpoch() > best.lastEpoch()
 	case o.Offline && c.trusted && !best.Offline && !best.Corrupt && !c.unclean:
 		return false // a partition does not wait for a repair to regain records that were never committed
 	case o.End > common && best.End > common:

@@ -81,6 +81,8 @@ func TestBestReplicaLeads(t *testing.T) {
 			others: []Summary{logOf(2, 4, 900).with(startsAt(500)).with(committedTo(500))}, want: "node 2"},
 		{name: "two committed histories", isr: isr12, own: logOf(1, 1, 100, 3, 110).with(committedTo(110)),
 			others: []Summary{logOf(2, 1, 100, 3, 110), logOf(3, 1, 900).with(committedTo(900))}, want: "lead []"},
+		{name: "the same, after a crash that lost the high watermark", isr: isr12, own: logOf(1, 1, 100, 3, 110),
+			others: []Summary{logOf(2, 1, 100, 3, 110), logOf(3, 1, 900).with(committedTo(900))}, want: "lead []"},
 		{name: "what an unclean election has discarded", isr: isr12, own: short, unclean: 5,
 			others: []Summary{logOf(2, 1, 100), logOf(3, 1, 900).with(committedTo(900))}, want: "lead []"},
 		{name: "an unclean election of the worse replica", isr: isr1, own: short, unclean: 9,

@@ -98,10 +98,8 @@ func (p *part) apply(a Assignment, brokerEpoch int64) {
 	p.mu.Lock()
 	p.r.Logged(p.log.Ends())
 	changed := p.r.Apply(a, brokerEpoch)
-	leads, verified := p.r.elected(), !p.r.unverified
-	if !verified {
-		p.serving.Store(false)
-	}
+	leads := p.r.elected()
+	p.serving.Store(p.serving.Load() && !p.r.unverified)
 	if changed {
 		p.dropLanes()
 		p.leader, p.greet, p.tries = nil, true, 0
@@ -114,9 +112,9 @@ func (p *part) apply(a Assignment, brokerEpoch int64) {
 	default:
 		p.log.Follow(a.LeaderEpoch)
 	}
-	if verified {
-		p.serving.Store(true)
-	}
+	p.mu.Lock()
+	p.serving.Store(!p.r.unverified) // only now, when the log has its role
+	p.mu.Unlock()
 	p.Synced()
 }
 

@@ -72,7 +72,7 @@ func (r *Replica) Heard(o Summary) (diverges int64) {
 	shared := o
 	shared.Epochs, shared.End = r.sharedHistory(o.Node, o.Epochs, o.End)
 	common := own.CommonEnd(&shared)
-	switch c := (comparison{a: r.a}); {
+	switch c := (comparison{a: r.a, Survey: Survey{Own: own}}); {
 	case !c.counts(&o) || o.End <= common:
 		return -1
 	case own.End <= common:
