@@ -40,6 +40,7 @@ type probes struct {
 	lsn       uint64            // the last LSN of the WAL at startup
 	walOpen   bool              // lsn is known
 	told      controller.Extent // the highest extent that another node remembers of this directory
+	compared  map[[16]byte]bool // directories whose memory of this one is in told
 	verified  map[uint64]bool   // members that were probed and had no objection
 	wanted    map[string]bool   // addresses of unverified members that sent a message
 	answered  map[string]bool   // addresses at which this node or a verified member responded
@@ -171,7 +172,7 @@ func (b *Broker) probeAll(ctx context.Context, addresses []string) []probed {
 	return slices.DeleteFunc(results, func(r probed) bool { return r.err == nil && r.node.ID == b.nodeID })
 }
 
-// verify compares the first response of a member with what this directory held at startup.
+// verify compares the first response from a data directory with what this directory held at startup.
 func (b *Broker) verify(r probed) {
 	p := &b.probes
 	p.mu.Lock()
@@ -180,13 +181,17 @@ func (b *Broker) verify(r probed) {
 		p.answered[r.address] = true
 		return
 	}
-	if !p.verified[r.node.Member] { // later responses include what this process has reported
+	// Later responses include what this process has reported. A directory keeps that when it rejoins as a new member.
+	if !p.compared[r.node.Directory] {
+		p.compared[r.node.Directory] = true
 		p.told.JournalLSN = max(p.told.JournalLSN, r.GetHighestLsn())
 		p.told.RaftIndex = max(p.told.RaftIndex, r.GetHighestRaftIndex())
 		b.compareWAL()
 		if !p.newMember && p.raftIndex < r.GetHighestRaftIndex() {
 			b.suspend(raftRolledBack(p.raftIndex, r.node.ID, r.GetHighestRaftIndex()))
 		}
+	}
+	if !p.verified[r.node.Member] {
 		if p.suspended != nil || !p.newMember && (b.saysRemoved(r) || b.hasOtherLeader(r)) {
 			return
 		}

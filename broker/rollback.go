@@ -40,7 +40,7 @@ func (e logEnd) compare(other logEnd) int {
 // which probe this one before its partitions are recovered.
 func (b *Broker) loadRollback() {
 	p := &b.probes
-	p.wake = make(chan struct{}, 1)
+	p.wake, p.compared = make(chan struct{}, 1), map[[16]byte]bool{}
 	p.verified, p.wanted, p.answered = map[uint64]bool{}, map[string]bool{}, map[string]bool{}
 	if !b.clustered() {
 		return

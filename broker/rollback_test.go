@@ -153,6 +153,29 @@ func TestRestoredNodeRejoins(t *testing.T) {
 	}
 }
 
+// A peer that rejoins as a new member remembers what this process has reported to its predecessor. That is no sign of
+// a rollback here.
+func TestRejoinOfPeerIsNoRollback(t *testing.T) {
+	t.Parallel()
+	m := newMembers(t, 1, 2, 3)
+	m.threeVote()
+	m.start(map[int32]*vfs.Mem{3: m.cut(3)})
+	m.changeMetadata(1, "t")
+	m.put("t")
+	m.checkpointExtents()
+	disk, n := m.cut(2), m.nodes[3]
+	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
+		t.Fatal(err)
+	}
+	m.start(map[int32]*vfs.Mem{2: disk})
+	m.await("the new member probed", func() bool {
+		return n.isVerified(m.nodes[2].Identity().MemberID) || n.oldDisk.Load()
+	})
+	if n.oldDisk.Load() {
+		t.Errorf("the intact node takes itself for rolled back: %v", n.suspension())
+	}
+}
+
 // A restored node that starts first does not form a majority with the one intact node that is up. It names `recover`
 // while it waits, and remembers the rollback across a restart.
 func TestRestoredNodeDoesNotVote(t *testing.T) {
