@@ -33,7 +33,8 @@ func TestLateMarkerFromPeer(t *testing.T) {
 					t.Fatal(err)
 				}
 				done := make(chan error, 1)
-				b.Append(LeaderLog{Log: l, Epoch: max(l.LeaderEpoch(), 0)}, raw, Write{InTxn: true, Confirmed: l.LogEnd()},
+				b.Append(LeaderLog{Log: l, Epoch: max(l.LeaderEpoch(), 0)}, raw,
+					Write{InTxn: true, Confirmed: l.LogEnd()},
 					func(_ partition.Appended, err error) { done <- err })
 				if err := <-done; err != nil {
 					t.Fatal(err)

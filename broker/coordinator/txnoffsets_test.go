@@ -70,7 +70,8 @@ func TestTxnOffsetCommitBeforeSync(t *testing.T) {
 		joined := n.join(3, "g", "", nil)
 		plain := commitRequest("g", "t", 0, 1)
 		plain.MemberID, plain.Generation = joined.MemberID, joined.Generation
-		if code := call(n.OffsetCommit, plain).Topics[0].Partitions[0].ErrorCode; code != int16(group.RebalanceInProgress) {
+		code := call(n.OffsetCommit, plain).Topics[0].Partitions[0].ErrorCode
+		if code != int16(group.RebalanceInProgress) {
 			t.Errorf("plain commit: error code %d", code)
 		}
 		if code := n.commitInTxn(joined.MemberID, joined.Generation-1); code != group.IllegalGeneration {
@@ -138,7 +139,7 @@ func TestTxnOffsetsFollowTheLog(t *testing.T) {
 	}
 }
 
-// TestTxnOffsetCommitDuringDelete: a group that is being deleted takes no transactional offsets, which would outlive it.
+// TestTxnOffsetCommitDuringDelete: a group that is being deleted takes no transactional offsets.
 func TestTxnOffsetCommitDuringDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(newMemory())

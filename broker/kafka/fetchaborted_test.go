@@ -16,8 +16,10 @@ import (
 func TestAbortedRemovedDuringFetch(t *testing.T) {
 	later := time.Now().Add(30 * 24 * time.Hour).UnixMilli()
 	for name, remove := range map[string]func(*partition.Log){
-		"compaction": func(l *partition.Log) { _ = l.Compact(partition.Cleaning{Now: time.Now().UnixMilli(), Keys: 4096}) },
-		"retention":  func(l *partition.Log) { l.Retain(later, true) },
+		"compaction": func(l *partition.Log) {
+			_ = l.Compact(partition.Cleaning{Now: time.Now().UnixMilli(), Keys: 4096})
+		},
+		"retention": func(l *partition.Log) { l.Retain(later, true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -41,7 +43,8 @@ func TestAbortedRemovedDuringFetch(t *testing.T) {
 				if slices.Contains(got, "aborted") {
 					t.Error("read_committed returns the aborted record")
 				}
-			}, "log.cleanup.policy=compact,delete", "log.cleaner.min.cleanable.ratio=0", "chronik.checkpoint.interval.ms=100")
+			}, "log.cleanup.policy=compact,delete", "log.cleaner.min.cleanable.ratio=0",
+				"chronik.checkpoint.interval.ms=100")
 		})
 	}
 }

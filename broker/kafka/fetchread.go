@@ -130,7 +130,8 @@ func (w *fetcher) took(r *fetched, p piece, run segment.Run) {
 // scarceRead is how much a fetch may read when the memory for fetched records is spent.
 const scarceRead = 64 << 10
 
-// await waits for a piece of memory, not beyond the fetch's time or a second. Who reads slowly must not keep records from everyone.
+// await waits for a piece of memory, not beyond the fetch's time or a second: a slow consumer must not keep
+// records from all others.
 func (w *fetcher) await(memory *budget, n int64) bool {
 	patience := time.Now().Add(time.Second)
 	if w.due.After(patience) {

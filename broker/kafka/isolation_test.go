@@ -27,9 +27,11 @@ func TestIsolationLevels(t *testing.T) {
 			list := at(kmsg.NewPtrListOffsetsRequest(), 7)
 			list.IsolationLevel = int8(level)
 			list.Topics = []kmsg.ListOffsetsRequestTopic{{
-				Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: latest}},
+				Topic:      "t",
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: latest}},
 			}}
-			if o := call1[*kmsg.ListOffsetsResponse](c.leader, list).Topics[0].Partitions[0]; o.Offset != int64(want.end) {
+			o := call1[*kmsg.ListOffsetsResponse](c.leader, list).Topics[0].Partitions[0]
+			if o.Offset != int64(want.end) {
 				t.Errorf("ListOffsets at isolation level %d: %+v", level, o)
 			}
 		}
@@ -42,7 +44,9 @@ func TestTransactionInDeletedTopic(t *testing.T) {
 		c.write(12, "v")
 		remove := &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{"t"}, TimeoutMillis: 20_000}
 		c.must(func() int16 { return call1[*kmsg.DeleteTopicsResponse](c.leader, remove).Topics[0].ErrorCode })
-		end := &kmsg.EndTxnRequest{Version: 5, TransactionalID: c.id, ProducerID: c.ID, ProducerEpoch: c.Epoch, Commit: true}
+		end := &kmsg.EndTxnRequest{
+			Version: 5, TransactionalID: c.id, ProducerID: c.ID, ProducerEpoch: c.Epoch, Commit: true,
+		}
 		c.must(func() int16 { return call1[*kmsg.EndTxnResponse](c.coordinator, end).ErrorCode })
 		describe := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{c.id}}
 		eventually(t, "the transaction is complete", func() bool {

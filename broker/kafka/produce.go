@@ -48,7 +48,7 @@ type produced struct {
 	leader  leaderHint
 	limited bool   // it waits for other nodes, and for no longer than the client wants to
 	told    uint32 // of a limited one: 1 once there is a result; what comes later counts no more
-	retry   int32  // the error code, if the batch was not written and the client will send it again; accessed atomically
+	retry   int32  // atomic: the error code, if the batch was not written and the client will retry it
 }
 
 // leaderHint tells a client that asked the wrong node or with old knowledge where to go (KIP-951).
@@ -63,7 +63,8 @@ type leaderHint struct {
 func produce(ca *call, body []byte) error {
 	req := &ca.c.produce
 	if len(body) > smallFrame {
-		defer func() { *req = kmsg.ProduceRequest{} }() // or the connection keeps the frame alive, outside of any budget
+		// The request aliases the frame, which an idle connection would keep alive outside of any budget.
+		defer func() { *req = kmsg.ProduceRequest{} }()
 	}
 	req.SetVersion(ca.version)
 	if err := req.UnsafeReadFrom(body); err != nil { // names alias the frame, which is reused: see producedTopic

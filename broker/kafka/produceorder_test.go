@@ -43,7 +43,9 @@ func TestRejectedBatchIsNotOvertaken(t *testing.T) {
 			create := at(kmsg.NewPtrCreateTopicsRequest(), 7)
 			create.Topics = []kmsg.CreateTopicsRequestTopic{{
 				Topic: topic, NumPartitions: -1, ReplicationFactor: -1,
-				ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{c.node.b.NodeID()}}},
+				ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{
+					{Replicas: []int32{c.node.b.NodeID()}},
+				},
 			}}
 			var pipeline []byte
 			for i, req := range []kmsg.Request{request(0), create, request(1)} {
@@ -67,7 +69,7 @@ func TestRejectedBatchIsNotOvertaken(t *testing.T) {
 	})
 }
 
-// TestAwaitLease: a batch waits for a lease that is renewed, and a connection does not keep waiting for one that is not.
+// TestAwaitLease: a batch waits for a lease that is renewed, but not repeatedly for one that is not.
 func TestAwaitLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &conn{s: &Server{}, ctx: t.Context()}

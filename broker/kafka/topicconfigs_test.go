@@ -24,9 +24,13 @@ func TestTopicConfigsRoundTrip(t *testing.T) {
 	}
 	for _, policy := range []string{"compact", "compact,delete"} {
 		set["cleanup.policy"] = policy
-		topic := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}
+		topic := kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t",
+		}
 		for _, c := range describe() {
-			change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: c.Name, Op: kmsg.IncrementalAlterConfigOpDelete}
+			change := kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				Name: c.Name, Op: kmsg.IncrementalAlterConfigOpDelete,
+			}
 			if value, ok := set[c.Name]; ok {
 				change.Op, change.Value = kmsg.IncrementalAlterConfigOpSet, &value
 			}

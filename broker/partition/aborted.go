@@ -38,7 +38,9 @@ func txnIndexOf(aborted []segment.AbortedTxn) txnIndex {
 }
 
 // loadTxnIndexes describes the verified .txnindex files of a log whose files end at an offset, by base offset.
-func loadTxnIndexes(fsys vfs.FS, dir string, segs []SegmentState, end int64, unknown []int64) (map[int64]txnIndex, error) {
+func loadTxnIndexes(
+	fsys vfs.FS, dir string, segs []SegmentState, end int64, unknown []int64,
+) (map[int64]txnIndex, error) {
 	indexes := map[int64]txnIndex{}
 	for _, s := range segs {
 		have, err := readAborted(fsys, dir, s.Base)
@@ -181,7 +183,9 @@ func (l *Log) Aborted(from, upTo int64) ([]segment.AbortedTxn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the aborted transactions of %s from offset %d: %w", l.name, from, err)
 	}
-	out = slices.DeleteFunc(out, func(a segment.AbortedTxn) bool { return a.LastOffset < from || a.FirstOffset >= upTo })
+	out = slices.DeleteFunc(out, func(a segment.AbortedTxn) bool {
+		return a.LastOffset < from || a.FirstOffset >= upTo
+	})
 	slices.SortFunc(out, func(a, b segment.AbortedTxn) int { return cmp.Compare(a.LastOffset, b.LastOffset) })
 	return slices.Compact(out), nil
 }
