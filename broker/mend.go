@@ -288,6 +288,10 @@ func (b *Broker) reportLoss(r returned) {
 		what := fmt.Sprintf("offsets %d to %d, which no replica had", lost.First, lost.Last)
 		b.recordLoss(r.topic, r.partition, lost, what)
 	}
+	for _, first := range r.done.Aborted {
+		what := fmt.Sprintf("the transaction that began at offset %d, whose marker may have been lost", first)
+		b.recordLoss(r.topic, r.partition, partition.Lost{First: first}, what)
+	}
 }
 
 // welcome says when mended partitions are in sync again.

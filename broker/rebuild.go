@@ -129,7 +129,7 @@ func (b *Broker) restoreElected(ctx context.Context, w wounded, f *failure, othe
 	}
 	accept := b.replicas.Accepted(id, w.LeaderEpoch, replica.MissingRange) ||
 		b.replicas.Accepted(id, w.LeaderEpoch, replica.CorruptLeader)
-	if f.gap != nil && (!accept || f.gap.InTransaction) && f.searchedAll(others) {
+	if f.gap != nil && (!accept || f.gap.NoRoom) && f.searchedAll(others) {
 		b.reportGap(w, f, s.Absent) // the same replicas have the same gaps, so the log is not assembled again
 		return restored{}, errWaiting
 	}
@@ -207,9 +207,9 @@ func (b *Broker) reportGap(w wounded, f *failure, absent []int32) {
 		ID: w.replicaID(), LeaderEpoch: w.LeaderEpoch, Obstacle: replica.MissingRange, Reason: f.gap.Error(),
 		Absent: slices.DeleteFunc(slices.Clone(absent), func(n int32) bool { return slices.Contains(f.searched, n) }),
 	}
-	if f.gap.InTransaction {
+	if f.gap.NoRoom {
 		blocked.Obstacle = replica.MissingMarker
-		blocked.Reason += ", where a transaction was open; only the offline repair can tell how it ended"
+		blocked.Reason += ", but there are too few offsets for their abort markers"
 	}
 	if b.replicas.Block(blocked) {
 		b.incident(partition.Incident{

@@ -44,6 +44,7 @@ type Mended struct {
 	Copied  []Lost   // offsets that were copied
 	Bytes   int64    // of them
 	Rebuilt bool     // the log was assembled from several replicas
+	Aborted []int64  // see GapError
 	Lost    []Lost   // offsets that no replica had, and that an operator has given up
 	Afresh  bool     // nothing of the log could be used: it begins empty, and follows from the leader's log start on
 }

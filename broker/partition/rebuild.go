@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"chronik.dev/chronik/broker/batch"
 	"chronik.dev/chronik/broker/segment"
@@ -29,25 +28,6 @@ type RebuildOptions struct {
 	Keep func(name, why string) (string, error)
 }
 
-// GapError lists the offsets that no copy has. Rebuild has changed nothing.
-type GapError struct {
-	Gaps []Lost
-	// InTransaction says that a transaction was open where a gap begins. Its marker may be in the gap, and without it
-	// aborted records could become visible, so AcceptGaps does not apply.
-	InTransaction bool
-}
-
-func (e *GapError) Error() string {
-	text := "no reachable replica has an intact copy of offsets"
-	for i, g := range e.Gaps {
-		if i > 0 {
-			text += ","
-		}
-		text += fmt.Sprintf(" %d to %d", g.First, g.Last)
-	}
-	return text
-}
-
 // Rebuild assembles the log of an offline partition from several copies, each of which may be damaged, and returns the
 // State to open it at. The new log is complete and fsynced before the old files are moved away. Mended.Lost lists the
 // gaps that were accepted.
@@ -69,8 +49,8 @@ func Rebuild(env *Env, id Identity, cfg Config, o RebuildOptions) (State, Mended
 	return r.st, r.done, nil
 }
 
-// errRewind says that the assembly starts again, with a change of source at an earlier offset.
-var errRewind = errors.New("change the source at the start of a transaction")
+// errRewind says that the assembly starts again, because it has learned what to do at an earlier offset.
+var errRewind = errors.New("the assembly starts again")
 
 type rebuilder struct {
 	env           *Env
@@ -79,6 +59,7 @@ type rebuilder struct {
 	o             RebuildOptions
 	dir, workshop string
 	switches      map[int64]int // offset → the copy to continue with there
+	aborts        []openAtGap   // the transactions that get an abort marker in their gap
 
 	// Of one assembly.
 	st        State
@@ -87,7 +68,8 @@ type rebuilder struct {
 	seg       *segment.Segment
 	producers segment.Producers
 	source    int // the copy that gave the last piece
-	gaps      GapError
+	gaps      []Lost
+	open      []openAtGap
 }
 
 // assemble writes the whole log into the workshop directory.
@@ -96,7 +78,7 @@ func (r *rebuilder) assemble() (err error) {
 		return err
 	}
 	r.st = State{Identity: r.id, Dir: filepath.Base(r.dir), LogStart: r.o.Start, End: r.o.Start, Epoch: -1}
-	r.done, r.gaps, r.source = Mended{Rebuilt: true}, GapError{}, 0
+	r.done, r.gaps, r.open, r.source = Mended{Rebuilt: true}, nil, nil, 0
 	r.sums, r.producers = newSums(r.env.FS, r.workshop), segment.NewProducers(nil, nil)
 	defer func() { err = errors.Join(err, r.closeSegment()) }()
 	for r.st.End < r.o.End {
@@ -113,10 +95,9 @@ func (r *rebuilder) assemble() (err error) {
 			return err
 		}
 	}
-	if len(r.gaps.Gaps) > 0 && (!r.o.AcceptGaps || r.gaps.InTransaction) {
-		return &r.gaps
+	if err := r.judgeGaps(); err != nil {
+		return err
 	}
-	r.done.Lost = r.gaps.Gaps
 	// If the log ends with offsets that compaction has removed, only an empty segment can say where it continues.
 	if r.seg == nil || r.lastBatchEnd() < r.st.End {
 		return r.roll(r.st.End)
@@ -193,7 +174,9 @@ func (r *rebuilder) take(piece Piece) error {
 		case h.BaseOffset < r.st.End && r.seg != nil: // only the first batch may begin below the log start
 			return fmt.Errorf("the replicas disagree about the batch at offset %d", r.st.End)
 		}
-		r.done.Bytes += int64(len(raw))
+		if r.done.Bytes += int64(len(raw)); h.IsControl() {
+			r.noteMarker(&h)
+		}
 		return r.append(&h, raw)
 	})
 	r.st.End = max(r.st.End, piece.End)
@@ -203,30 +186,6 @@ func (r *rebuilder) take(piece Piece) error {
 		r.done.Copied = append(r.done.Copied, Lost{from, r.st.End - 1})
 	}
 	return err
-}
-
-// bridge notes a gap, and covers it with empty batches, which consumers skip.
-func (r *rebuilder) bridge(to int64) error {
-	r.gaps.Gaps = append(r.gaps.Gaps, Lost{r.st.End, to - 1})
-	r.gaps.InTransaction = r.gaps.InTransaction || r.producers.Stable(r.st.End) < r.st.End
-	if r.seg == nil {
-		r.st.LogStart, r.st.End = to, to
-		return nil
-	}
-	for r.st.End < to {
-		raw, err := batch.Empty(r.st.End, min(to, r.st.End+maxSegmentOffsets)-1, r.st.Epoch)
-		if err != nil {
-			return err
-		}
-		h, err := batch.Parse(raw)
-		if err == nil {
-			err = r.append(&h, raw)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // maxSegmentOffsets is how many offsets the index of a segment can address.
@@ -311,7 +270,7 @@ func (r *rebuilder) install() error {
 	} else {
 		var kept string
 		kept, err = r.o.Keep(filepath.Join(filepath.Base(r.env.Dir), st.Dir), "the partition was rebuilt from its replicas")
-		r.done.Kept = slices.Concat(r.done.Kept, []string{kept})
+		r.done.Kept = append(r.done.Kept, kept)
 	}
 	if err != nil {
 		return err

@@ -116,17 +116,37 @@ func abortedThenCommitted() fakeCopy {
 // TestRebuildKeepsMarkers: without the abort marker, the next commit marker would commit the aborted records.
 func TestRebuildKeepsMarkers(t *testing.T) {
 	whole := abortedThenCommitted()
-	var gap *GapError
-	if _, err := newRig(t).rebuild(DefaultConfig(), true, whole.with(nil, 2)); !errors.As(err, &gap) || !gap.InTransaction {
-		t.Errorf("a gap in the place of a marker was accepted: %v", err)
+	l, err := newRig(t).rebuild(DefaultConfig(), true, whole.with(nil, 2))
+	no(t, err)
+	if aborted, err := l.Aborted(0, 5); err != nil || len(aborted) != 1 || aborted[0].LastOffset != 2 {
+		t.Errorf("with a gap in the place of the marker, the aborted transactions are %+v (%v)", aborted, err)
 	}
 
 	// The other replica has compacted the aborted transaction away, together with its marker.
 	cfg := DefaultConfig()
 	cfg.Compact = true
-	l, err := newRig(t).rebuild(cfg, false, whole.with(nil, 2), whole.with([]byte{}, 1, 2))
+	l, err = newRig(t).rebuild(cfg, false, whole.with(nil, 2), whole.with([]byte{}, 1, 2))
 	no(t, err)
 	if got := values(t, l); slices.Contains(got, "1:aborted-0") || !slices.Contains(got, "3:committed-0") {
 		t.Errorf("the log has %q", got)
+	}
+}
+
+// TestGapInsideTransactions: a transaction whose marker provably follows the gap is not aborted. The others need one
+// offset each.
+func TestGapInsideTransactions(t *testing.T) {
+	logWith := func(markerEpoch int16) fakeCopy {
+		commit := batch.Marker{Commit: true}
+		return copyOf(transactional(1, "a", 7, 0, 1), transactional(1, "b", 8, 0, 1), produce(1, "lost", -1, -1, -1, 1),
+			commit.Encode(1, 7, markerEpoch), commit.Encode(1, 8, markerEpoch)).with(nil, 2)
+	}
+	l, err := newRig(t).rebuild(DefaultConfig(), true, logWith(1))
+	no(t, err)
+	if aborted, err := l.Aborted(0, 5); err != nil || len(aborted) > 0 {
+		t.Errorf("committed transactions are aborted: %+v (%v)", aborted, err)
+	}
+	var gap *GapError
+	if _, err := newRig(t).rebuild(DefaultConfig(), true, logWith(0)); !errors.As(err, &gap) || !gap.NoRoom {
+		t.Errorf("one offset was accepted for two markers: %v", err)
 	}
 }

@@ -16,7 +16,7 @@ const (
 	MissingTail Obstacle = "missing-tail"
 	// MissingRange: no reachable replica has an intact copy of some offsets.
 	MissingRange Obstacle = "missing-range"
-	// MissingMarker: a MissingRange that may hold the marker of a transaction.
+	// MissingMarker: a MissingRange with fewer offsets than there are transactions that may have ended in it.
 	MissingMarker Obstacle = "missing-marker"
 	// CorruptLeader: the last in-sync replica is corrupt. It serves what it can read, until another one is in sync.
 	CorruptLeader Obstacle = "corrupt-leader"

@@ -41,6 +41,9 @@ const (
 	restartNode  = "member $CONFIG; until healthy: cluster status; "
 	killNode2    = "kill-member $N2/chronik.properties; "
 	killNode3    = "kill-member $N3/chronik.properties; "
+	startNode2   = "member $N2/chronik.properties; "
+	startNode3   = "member $N3/chronik.properties; "
+	stopAll      = stopNode + "stop-member $N2/chronik.properties; stop-member $N3/chronik.properties; "
 	makeStranger = "start other --set chronik.journal.segment.bytes=1048576; shutdown; "
 	saveWAL      = stopNode + "exec cp -R $DIR/wal saved; " + restartNode
 	restoreWAL   = stopNode + "rm $DIR/wal; mv saved $DIR/wal"
@@ -51,6 +54,11 @@ func placeOrders(nodes string) string {
 	return `exec sh -c 'echo ''{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[` + nodes +
 		`]}]}'' >place.json'; exits 0 partition reassign apply place.json; ` +
 		"until '0 partitions on the move' partition reassign status; "
+}
+
+// truncateOn removes the offsets from 10 on from one replica of orders-0.
+func truncateOn(dir string) string {
+	return "exits 0 wal truncate --dir " + dir + " --partition orders-0 --offset 10 --apply --accept-loss 10; "
 }
 
 var adviceCases = []adviceCase{
@@ -110,6 +118,24 @@ var adviceCases = []adviceCase{
 		`exec sh -c 'sed s/^listeners=PLAINTEXT/listeners=OTHER/ $CONFIG >renamed && mv renamed $CONFIG'; ` +
 		`exec sh -c 'echo listener.security.protocol.map=OTHER:PLAINTEXT >>$CONFIG'; member $CONFIG; ` +
 		"env CHRONIKD_BOOTSTRAP=$BROKER2"},
+	{status: "waits up to", name: "absent-replica", nodes: memberOnly,
+		fault: killNode3 + "send 5; " + killNode + killNode2 + "member $CONFIG; " + startNode3},
+	{status: "an intact copy of offsets 22 to 22", name: "missing-range", nodes: memberOnly, lossy: true,
+		fault: killNode3 + "send 5; " + killNode + killNode2 + "newest $DIR; flip $SEGMENT @value-23; " +
+			"rm $N2/data/wal; member $CONFIG; " + startNode2 + startNode3},
+	{status: "began at offsets [20]", name: "lost-marker", nodes: memberOnly, lossy: true,
+		fault: "transact t orders 2 abort; send 1; until value-21 consume orders --until-end --isolation committed; " +
+			killNode + killNode2 + killNode3 + "unmark $DIR orders; unmark $N2/data orders; unmark $N3/data orders; " +
+			"member $CONFIG; " + startNode2 + startNode3},
+	{status: "from offset 20 on", name: "missing-tail", nodes: memberOnly, lossy: true,
+		fault: killNode3 + "send 5; " + killNode + killNode2 + "rm $DIR/wal $N2/data/wal; member $CONFIG; " +
+			startNode2 + startNode3},
+	{status: "the last in-sync replica is corrupt", name: "corrupt-leader", nodes: memberOnly, lossy: true,
+		fault: stopAll + "flip $LOG @value-7; flip $N2/$SEGMENT0 @value-7; flip $N3/$SEGMENT0 @value-7; " +
+			"member $CONFIG; " + startNode2 + startNode3},
+	{status: "refuses to truncate", name: "diverged", nodes: memberOnly, lossy: true,
+		fault: stopAll + truncateOn("$N2/data") + truncateOn("$N3/data") + startNode2 + startNode3 +
+			"send 1; member $CONFIG"},
 	{status: "compare advertised.listeners", name: "advertised", nodes: singleOnly, fault: stopNode +
 		`exec sh -c 'echo advertised.listeners=PLAINTEXT://127.0.0.1:$UNUSED_PORT >>$CONFIG'; member $CONFIG`},
 }
@@ -174,6 +200,8 @@ func (c *adviceCase) script(nodes, base int) string {
 	add("env CHRONIKD_BOOTSTRAP=%s UNUSED_PORT=%d", strings.Join(brokers, ","), base+docPorts-1)
 	add("env NODES=%d DIR=c/node1/data CONFIG=c/node1/chronik.properties N2=c/node2 N3=c/node3", nodes)
 	add("env BROKER2=127.0.0.1:%d", base+1)
+	add("env KAFKA=%s", brokers[0])
+	add("env SEGMENT0=data/topics/orders-0/00000000000000000000.log")
 	add("env LOG=$DIR/topics/orders-0/00000000000000000000.log")
 	add("until 'healthy: %d broker' cluster status", nodes)
 	add("send 20")

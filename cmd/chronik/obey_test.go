@@ -201,12 +201,6 @@ var statusAdvice = []struct {
 		}
 		return err == nil
 	}},
-	{`^stop node 1, and run there: (chronik .*)`, func(o operator, m []string) bool {
-		o.stop("1")
-		o.do(m[1])
-		o.start("1")
-		return true
-	}},
 	{`^on node 1: (chronik doctor .*)`, func(o operator, m []string) bool {
 		o.obeyDoctor(m[1])
 		return true

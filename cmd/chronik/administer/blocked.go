@@ -5,6 +5,8 @@ import (
 	"io"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/replica"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -63,10 +65,30 @@ func (st *clusterStatus) blocked(p partition) bool {
 	return slices.ContainsFunc(st.Blocked, func(r blockedReplica) bool { return r.partition == p })
 }
 
+// leaderBlocked reports whether the leader that the metadata names for a partition serves nothing.
+func (st *clusterStatus) leaderBlocked(p partition) bool {
+	return slices.ContainsFunc(st.Blocked, func(r blockedReplica) bool {
+		return r.partition == p && r.stopsClients() && r.Obstacle != string(replica.CorruptLeader)
+	})
+}
+
 // adviseBlocked adds the advice for the first few blocked replicas.
 func (st *clusterStatus) adviseBlocked() {
 	for _, r := range st.Blocked[:min(len(st.Blocked), maxExplained)] {
 		st.Next = append(st.Next, r.next()...)
+	}
+}
+
+// adviseStopped adds the advice for offline replicas. Those of a replicated partition are repaired without an operator.
+func (st *clusterStatus) adviseStopped(meta *kadm.Metadata) {
+	for _, r := range st.Stopped {
+		next := r.next()
+		if len(meta.Topics[r.Topic].Partitions[r.Partition].Replicas) > 1 {
+			next = fmt.Sprintf("wait: node %d repairs its replicas from the other nodes; if that lasts, %s", r.Node, next)
+		}
+		if !slices.Contains(st.Next, next) && !st.blocked(r.partition) {
+			st.Next = append(st.Next, next)
+		}
 	}
 }
 

@@ -254,7 +254,7 @@ func (s *session) partitions(st *clusterStatus, meta *kadm.Metadata) {
 		for _, p := range t.Partitions.Sorted() {
 			st.Partitions++
 			p.ISR = slices.DeleteFunc(slices.Clone(p.ISR), silent)
-			if offline(p) || silent(p.Leader) {
+			if offline(p) || silent(p.Leader) || st.leaderBlocked(partition{t.Topic, p.Partition}) {
 				st.Offline = append(st.Offline, partition{t.Topic, p.Partition})
 			} else if len(p.ISR) < len(p.Replicas) {
 				st.UnderReplicated = append(st.UnderReplicated, partition{t.Topic, p.Partition})
@@ -363,11 +363,7 @@ func (st *clusterStatus) advise(meta *kadm.Metadata) {
 		}
 	}
 	st.adviseBlocked()
-	for _, r := range st.Stopped {
-		if next := r.next(); !slices.Contains(st.Next, next) && !st.blocked(r.partition) {
-			say("%s", next)
-		}
-	}
+	st.adviseStopped(meta)
 	for i, p := range st.Offline {
 		if i == 3 {
 			break
