@@ -41,8 +41,11 @@ func (b *Broker) BlockedReplicas() []BlockedReplica {
 			continue
 		}
 		r := BlockedReplica{TopicPartition: TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
-		if blocked.Obstacle == replica.MissingMarker {
+		switch blocked.Obstacle {
+		case replica.MissingMarker:
 			r.Command = "chronik repair plan --dir " + words.Quote(b.absolutePath())
+		case replica.Failing:
+			r.Command = b.verifyCommand()
 		}
 		all = append(all, r)
 	}

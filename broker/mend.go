@@ -42,7 +42,7 @@ func (b *Broker) mending() {
 		}
 		report := b.stopHurt()
 		b.setAside()
-		list, unknown := b.wounded()
+		list, unknown := b.repairable()
 		if report || unknown {
 			b.leadAgain()
 			b.stopHurt() // at once: a leader soon takes a follower back that keeps up
@@ -60,7 +60,7 @@ func (b *Broker) mending() {
 }
 
 // repairAll makes one attempt at each offline replica that is due.
-func (b *Broker) repairAll(list []wounded, failed map[slot]*failure) (repaired []returned) {
+func (b *Broker) repairAll(list []offlineReplica, failed map[slot]*failure) (repaired []returned) {
 	var due []replica.ID
 	for _, w := range list {
 		if f := failed[w.slot]; f == nil {
@@ -111,13 +111,19 @@ type failure struct {
 // maxMendWait bounds the time between two tries.
 const maxMendWait = time.Minute
 
-func (b *Broker) mendFailed(w wounded, f *failure, err error) {
+func (b *Broker) mendFailed(w offlineReplica, f *failure, err error) {
 	f.tries++
 	if !errors.Is(err, replica.ErrNotLent) {
 		f.here++
 	}
 	f.next = time.Now().Add(min(mendInterval<<min(f.tries-1, 10), maxMendWait))
 	b.logger.Warn("a damaged partition is not mended yet; it is tried again", "partition", w.name, "leader", w.Leader, "error", err)
+	if f.tries >= 3 {
+		b.replicas.Block(replica.Blocked{
+			ID: w.replicaID(), LeaderEpoch: w.LeaderEpoch, Obstacle: replica.Failing,
+			Reason: fmt.Sprintf("its repair has failed %d times: %v", f.tries, err),
+		})
+	}
 	if f.tries == 8 {
 		b.incident(partition.Incident{
 			Class: "partition-stopped", Partition: w.name, Next: b.verifyCommand(),
@@ -126,8 +132,8 @@ func (b *Broker) mendFailed(w wounded, f *failure, err error) {
 	}
 }
 
-// wounded is a partition that can be mended.
-type wounded struct {
+// offlineReplica is a replica of this node that is due for a repair.
+type offlineReplica struct {
 	slot
 	name  string
 	topic *metadata.Topic
@@ -136,7 +142,7 @@ type wounded struct {
 
 // returned is a mended partition on its way back into the in-sync set.
 type returned struct {
-	wounded
+	offlineReplica
 	why  string // it was stopped
 	log  *partition.Log
 	size int64 // when it was opened
@@ -170,9 +176,10 @@ func (b *Broker) setAside() {
 	}
 }
 
-// wounded lists the partitions that are stopped here and have a leader. unknown says that the cluster may still count on one of them: until this node has
-// registered after the stop, a leader can take into the in-sync set what it had synced before, and mending may cut that off.
-func (b *Broker) wounded() (list []wounded, unknown bool) {
+// repairable lists the partitions that are stopped here and have a leader. unknown says that the cluster may still
+// count on one of them: until this node has registered after the stop, a leader can add it to the ISR for what it had
+// fsynced before, and the repair may truncate that.
+func (b *Broker) repairable() (list []offlineReplica, unknown bool) {
 	image := b.Image()
 	me := image.Brokers[b.nodeID]
 	b.logsMu.RLock()
@@ -185,20 +192,20 @@ func (b *Broker) wounded() (list []wounded, unknown bool) {
 		p := &t.Partitions[key.partition]
 		switch {
 		case p.Leader == b.nodeID && len(p.Replicas) > 1:
-			list = append(list, wounded{key, partition.DirName(t.Name, key.partition), t, p})
+			list = append(list, offlineReplica{key, partition.DirName(t.Name, key.partition), t, p})
 		case slices.Contains(p.ISR, b.nodeID):
 			unknown = unknown || b.othersInSync(image, p)
 		case me == nil || b.broken[key] != nil && me.Epoch <= b.stoppedIn[key]:
 			unknown = true
 		case p.Leader >= 0 && p.Leader != b.nodeID && slices.Contains(p.Replicas, b.nodeID):
-			list = append(list, wounded{key, partition.DirName(t.Name, key.partition), t, p})
+			list = append(list, offlineReplica{key, partition.DirName(t.Name, key.partition), t, p})
 		}
 	}
 	return list, unknown
 }
 
 // mend gets what a partition lacks from the other replicas and opens it again.
-func (b *Broker) mend(w wounded, f *failure, others []replica.Summary) (returned, error) {
+func (b *Broker) mend(w offlineReplica, f *failure, others []replica.Summary) (returned, error) {
 	ctx, cancel := context.WithCancel(b.draining)
 	defer cancel()
 	b.logsMu.RLock()
@@ -213,9 +220,10 @@ func (b *Broker) mend(w wounded, f *failure, others []replica.Summary) (returned
 	if err != nil {
 		return returned{}, err
 	}
-	l, err := b.checkpointer.Reopen(old, r.state, b.replicaConfig(w), func(name, file string, offset, length int64) (string, error) {
+	save := func(name, file string, offset, length int64) (string, error) {
 		return datadir.EvidenceRange(b.fs, b.dir.Path(), name, file, offset, length)
-	})
+	}
+	l, err := b.checkpointer.Reopen(old, r.state, b.replicaConfig(w), save)
 	if err != nil {
 		return returned{}, err
 	}
@@ -247,7 +255,7 @@ func (b *Broker) bringBack(mended []returned) error {
 	for _, r := range mended {
 		b.offline.forget(r.slot)
 		b.replicas.Unblock(r.replicaID())
-		b.reportMended(r.wounded, r.why, r.state.End, &r.done)
+		b.reportMended(r.offlineReplica, r.why, r.state.End, &r.done)
 		b.reportLoss(r)
 	}
 	if len(mended) > 0 {
@@ -258,7 +266,7 @@ func (b *Broker) bringBack(mended []returned) error {
 }
 
 // reportMended says in log and ledger what was found, what was copied, and where the damaged files are.
-func (b *Broker) reportMended(w wounded, why string, end int64, done *partition.Mended) {
+func (b *Broker) reportMended(w offlineReplica, why string, end int64, done *partition.Mended) {
 	what := fmt.Sprintf("%d bytes were copied from node %d", done.Bytes, w.Leader)
 	if done.Rebuilt {
 		what = fmt.Sprintf("%d bytes were assembled from its replicas", done.Bytes)

@@ -22,7 +22,7 @@ var errWaiting = errors.New("the repair waits for another node, or for an operat
 
 // restore writes a log for an offline replica, and returns the state to open it at. others are the summaries of the
 // other replicas.
-func (b *Broker) restore(ctx context.Context, w wounded, f *failure, others []replica.Summary) (restored, error) {
+func (b *Broker) restore(ctx context.Context, w offlineReplica, f *failure, others []replica.Summary) (restored, error) {
 	if w.Leader == b.nodeID {
 		return b.restoreElected(ctx, w, f, others)
 	}
@@ -82,7 +82,7 @@ func (b *Broker) lastKnown(key slot) replica.Summary {
 }
 
 // copyFromLeader keeps the intact segments of a replica and copies the rest from the leader.
-func (b *Broker) copyFromLeader(ctx context.Context, w wounded, afresh bool) (r restored, err error) {
+func (b *Broker) copyFromLeader(ctx context.Context, w offlineReplica, afresh bool) (r restored, err error) {
 	loan, err := b.replicas.Borrow(ctx, w.replicaID(), w.Leader, w.LeaderEpoch)
 	if err != nil {
 		return r, err
@@ -98,7 +98,7 @@ func (b *Broker) copyFromLeader(ctx context.Context, w wounded, afresh bool) (r 
 
 // restoreElected repairs an offline replica that the metadata names as the leader, or hands the partition to a better
 // replica.
-func (b *Broker) restoreElected(ctx context.Context, w wounded, f *failure, others []replica.Summary) (restored, error) {
+func (b *Broker) restoreElected(ctx context.Context, w offlineReplica, f *failure, others []replica.Summary) (restored, error) {
 	id, committed := w.replicaID(), b.lastKnown(w.slot).HighWatermark
 	if slices.ContainsFunc(others, func(o replica.Summary) bool {
 		return slices.Contains(w.ISR, o.Node) && (o.Legacy || o.Current && !o.Corrupt && o.End >= committed)
@@ -164,7 +164,7 @@ func (f *failure) searchedAll(others []replica.Summary) bool {
 
 // rebuild assembles the log that target describes from the replicas in sources.
 func (b *Broker) rebuild(
-	ctx context.Context, w wounded, target replica.Summary, sources []replica.Summary, o partition.RebuildOptions,
+	ctx context.Context, w offlineReplica, target replica.Summary, sources []replica.Summary, o partition.RebuildOptions,
 ) (r restored, err error) {
 	for _, s := range sources {
 		c := partition.Copy{PieceReader: ownCopy{b.offline, w.replicaID()}, End: min(target.CommonEnd(&s), s.End)}
@@ -191,18 +191,18 @@ func (b *Broker) rebuild(
 	return r, err
 }
 
-func (w wounded) identity() partition.Identity {
+func (w offlineReplica) identity() partition.Identity {
 	return partition.Identity{Topic: w.topic.Name, ID: w.id, Partition: w.partition, RaftIndex: w.Index}
 }
 
-func (b *Broker) replicaConfig(w wounded) partition.Config {
+func (b *Broker) replicaConfig(w offlineReplica) partition.Config {
 	cfg := b.logConfig(w.topic)
 	cfg.Replicated = true
 	return cfg
 }
 
 // reportGap records that a partition is offline because some offsets are on no replica.
-func (b *Broker) reportGap(w wounded, f *failure, absent []int32) {
+func (b *Broker) reportGap(w offlineReplica, f *failure, absent []int32) {
 	blocked := replica.Blocked{
 		ID: w.replicaID(), LeaderEpoch: w.LeaderEpoch, Obstacle: replica.MissingRange, Reason: f.gap.Error(),
 		Absent: slices.DeleteFunc(slices.Clone(absent), func(n int32) bool { return slices.Contains(f.searched, n) }),
@@ -220,7 +220,7 @@ func (b *Broker) reportGap(w wounded, f *failure, absent []int32) {
 }
 
 // reportNoLeader notes, once, that a replica cannot be repaired because its leader is offline too.
-func (b *Broker) reportNoLeader(w wounded, f *failure, leader replica.Summary) {
+func (b *Broker) reportNoLeader(w offlineReplica, f *failure, leader replica.Summary) {
 	if f.reported || !leader.Offline {
 		return
 	}

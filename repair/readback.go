@@ -18,7 +18,8 @@ func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]recove
 		if h.Dropped || h.State.Held == 0 && (s.File != nil || h.Adopted == nil) {
 			continue
 		}
-		files, err := recovery.HeldFiles(o.FS, o.Dir, partition.Identity{Topic: h.Topic(), ID: h.ID, Partition: h.Partition})
+		id := partition.Identity{Topic: h.Topic(), ID: h.ID, Partition: h.Partition}
+		files, err := recovery.HeldFiles(o.FS, o.Dir, id)
 		if err != nil {
 			return nil, fmt.Errorf("recover %s: %w", o.Dir, err)
 		}

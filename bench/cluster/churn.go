@@ -146,7 +146,8 @@ func (c *churn) check(ctx context.Context, p *program) error {
 	}
 	for topic, acked := range c.acked {
 		read := map[int64]string{}
-		errs = append(errs, ledger.ReadAll(ctx, p.adm, p.seeds, topic, func(r *kgo.Record) { read[r.Offset] = numberOf(r) }))
+		note := func(r *kgo.Record) { read[r.Offset] = numberOf(r) }
+		errs = append(errs, ledger.ReadAll(ctx, p.adm, p.seeds, topic, note))
 		starts, err := p.adm.ListStartOffsets(ctx, topic)
 		if err = errors.Join(err, starts.Error()); err != nil {
 			return err

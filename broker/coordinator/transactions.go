@@ -11,7 +11,8 @@ import (
 	"chronik.dev/chronik/broker/txn"
 )
 
-// TransactionOptions are what the coordinator of transactions needs. All fields are required except Leads, Now, MayExpire and Logger.
+// TransactionOptions are what the coordinator of transactions needs. All fields are required except Leads, Now,
+// MayExpire and Logger.
 type TransactionOptions struct {
 	Store  Store // __transaction_state
 	Config func() *config.Config

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 )
@@ -8,7 +9,7 @@ import (
 // Obstacle names why a replica cannot lead or follow without a risk of losing acknowledged records.
 type Obstacle string
 
-// The obstacles. An unclean election overrides each of them but MissingMarker.
+// The obstacles. An unclean election overrides each of them but MissingMarker and Failing.
 const (
 	// AbsentReplica: the elected replica waits for replicas that may hold more than it does.
 	AbsentReplica Obstacle = "absent-replica"
@@ -22,6 +23,8 @@ const (
 	CorruptLeader Obstacle = "corrupt-leader"
 	// Diverged: a follower has committed records that its leader lacks.
 	Diverged Obstacle = "diverged"
+	// Failing: an error keeps a follower from catching up, or an offline replica from being repaired. It is retried.
+	Failing Obstacle = "failing"
 )
 
 // Blocked is a replica of this node that waits for another node or for an operator.
@@ -64,9 +67,18 @@ func (m *Manager) Unblock(id ID) {
 
 // Blocked lists the replicas of this node that are blocked in their partition's present leader epoch.
 func (m *Manager) Blocked() []Blocked {
+	var all []Blocked
+	for _, p := range m.allParts() {
+		if b, ok := p.failing(); ok {
+			all = append(all, b)
+		}
+	}
 	m.obstacles.mu.Lock()
 	defer m.obstacles.mu.Unlock()
-	var all []Blocked
+	all = slices.DeleteFunc(all, func(b Blocked) bool {
+		known, ok := m.obstacles.blocked[b.ID]
+		return ok && known.LeaderEpoch == b.LeaderEpoch
+	})
 	for id, b := range m.obstacles.blocked {
 		if a, ok := m.Assignment(id); ok && a.LeaderEpoch == b.LeaderEpoch && a.Leader >= 0 {
 			all = append(all, b)
@@ -77,6 +89,20 @@ func (m *Manager) Blocked() []Blocked {
 	}
 	return all
 }
+
+// failing reports a follower outside the ISR whose last attempts to follow have all failed.
+func (p *part) failing() (b Blocked, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failures < 3 || slices.Contains(p.r.a.ISR, p.r.node) || p.log.Stopped() != nil {
+		return b, false
+	}
+	reason := fmt.Sprintf("the replica stays at offset %d and does not catch up: %v", p.r.ends.Synced, p.failure)
+	return Blocked{ID: p.id, LeaderEpoch: p.r.a.LeaderEpoch, Obstacle: Failing, Reason: reason}, true
+}
+
+// failed counts an attempt to follow that ended with an error. mu is held.
+func (p *part) failed(err error) { p.failures, p.failure = p.failures+1, err }
 
 // Accepted reports whether an operator has accepted the loss that an obstacle protects from.
 func (m *Manager) Accepted(id ID, leaderEpoch int32, obstacle Obstacle) bool {
@@ -92,7 +118,8 @@ func (m *Manager) accept(id ID, leaderEpoch int32) bool {
 	o := &m.obstacles
 	o.mu.Lock()
 	b, blocked := o.blocked[id]
-	if blocked = blocked && b.LeaderEpoch == leaderEpoch && b.Obstacle != MissingMarker; blocked {
+	blocked = blocked && b.LeaderEpoch == leaderEpoch && b.Obstacle != MissingMarker && b.Obstacle != Failing
+	if blocked {
 		stale := func(old Blocked) bool { return old.LeaderEpoch != leaderEpoch || old.Obstacle == b.Obstacle }
 		o.accepted[id] = append(slices.DeleteFunc(o.accepted[id], stale), b)
 	}

@@ -118,7 +118,7 @@ func (m *Manager) led(msg *message) {
 			}()
 		}
 	case kindAgain:
-		p.rejoin(msg.session, ErrFenced)
+		p.rejoin(msg.session, errNotServed)
 	case kindData:
 		p.take(msg.session, &msg.data)
 	}

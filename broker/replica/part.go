@@ -40,6 +40,9 @@ type part struct {
 	tries   int             // how often it was, without an answer
 	warned  time.Duration   // when the operator was last told of trouble
 
+	failures int   // attempts to follow that failed since the log last grew
+	failure  error // the last of them
+
 	electedAt time.Duration // when the replica first compared its log in order to lead; negative before that
 
 	serving atomic.Bool             // the log is verified, so it may serve clients if it is the leader
@@ -69,9 +72,12 @@ func (p *part) Appended() {
 // Synced takes the ends of the log, and what follows from them: the high watermark, and the answer to the leader.
 func (p *part) Synced() {
 	p.mu.Lock()
-	before := p.r.ends.Start
+	before := p.r.ends
 	p.r.Logged(p.log.Ends())
-	if p.r.ends.Start != before {
+	if p.r.ends.Synced > before.Synced {
+		p.failures = 0
+	}
+	if p.r.ends.Start != before.Start {
 		p.Appended()
 	}
 	epoch, high, deleted := p.r.a.LeaderEpoch, p.r.HighWatermark(), p.r.Deleted()
@@ -102,7 +108,7 @@ func (p *part) apply(a Assignment, brokerEpoch int64) {
 	p.serving.Store(p.serving.Load() && !p.r.unverified)
 	if changed {
 		p.dropLanes()
-		p.leader, p.greet, p.tries = nil, true, 0
+		p.leader, p.greet, p.tries, p.failures = nil, true, 0, 0
 	}
 	p.mu.Unlock()
 	switch {
@@ -204,6 +210,7 @@ func (p *part) cut(w Welcome) {
 		p.mu.Lock()
 		p.r.Logged(p.log.Ends())
 		if err != nil {
+			p.failed(err)
 			p.warn("a replica cannot follow its leader yet; it is tried again", err)
 		} else if p.r.Welcomed(w.Session) == nil && p.leader != nil {
 			p.leader.push()
@@ -248,6 +255,9 @@ func (p *part) take(s Session, d *data) {
 	}
 }
 
+// errNotServed is the leader's word that it cannot read what follows in its log.
+var errNotServed = errors.New("the leader cannot send what follows, and logs why")
+
 var errCrammed = errors.New("the disk is full, and enough other replicas are in sync: this one goes on when there is room")
 
 // crammed says whether this follower takes nothing: what room its disk has is kept for the next start. One that is in sync goes on for as long as it can, since writes wait for it.
@@ -262,7 +272,10 @@ func (p *part) rejoin(s Session, why error) {
 	defer p.mu.Unlock()
 	if p.r.Takes(s) {
 		p.r.open, p.asked = false, p.m.now()
-		if !errors.Is(why, ErrFenced) {
+		if !errors.Is(why, errCrammed) { // a full disk is reported as such
+			p.failed(why)
+		}
+		if !errors.Is(why, errNotServed) {
 			p.warn("a replica joins its leader again", why)
 		}
 	}
@@ -283,6 +296,9 @@ func (p *part) tick(lag func(node int32) time.Duration, propose bool) *Proposal 
 	now := p.m.now()
 	if !p.r.leads {
 		p.r.CatchUp()
+		if p.r.open && slices.Contains(p.r.a.ISR, p.r.node) {
+			p.failures = 0
+		}
 		if p.leader != nil && !p.r.open && !p.cutting && now-p.asked > again<<min(max(p.tries-1, 0), mostAgain) && !p.crammed() {
 			p.greet = true
 			p.leader.push()

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -127,5 +128,25 @@ func TestLogStartInsideBatch(t *testing.T) {
 		late.register()
 		c.until("all replicas in the ISR", func() bool { return len(c.partition().ISR) == 3 })
 		c.same(c.nodes...)
+	})
+}
+
+// TestFailingFollower: a follower that does not catch up reports the cause, until it does.
+func TestFailingFollower(t *testing.T) {
+	clustered(t, 2, func(c *cluster) {
+		late := c.nodes[2]
+		c.commit(1)
+		c.isolate(late.id, true)
+		c.fence(late)
+		late.disk.SetLimit(1)
+		c.must(c.leader().append(false, strings.Repeat("large", 100_000)))
+		c.isolate(late.id, false)
+		late.register()
+		c.blocked(late, Failing)
+		late.disk.SetLimit(0)
+		c.same(c.nodes...)
+		if blocked := late.m().Blocked(); len(blocked) > 0 {
+			t.Errorf("still blocked: %+v", blocked)
+		}
 	})
 }

@@ -308,7 +308,8 @@ func simulate(seed uint64) (s *sim, err error) {
 	return s, nil
 }
 
-// TestSimulation runs clusters under faults: processes that crash, pause or are cut off, disks that are lost or restored from a snapshot, all nodes down at once, nodes that are fenced although they live.
+// TestSimulation runs clusters under faults: processes that crash, pause or are cut off, disks that are lost or
+// restored from a snapshot, all nodes down at once, nodes that are fenced although they live.
 func TestSimulation(t *testing.T) {
 	begin, committed, n := time.Now(), 0, 0
 	for ; n < *simSeeds || time.Since(begin) < *simFor; n++ {

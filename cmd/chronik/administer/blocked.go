@@ -36,7 +36,9 @@ func (r blockedReplica) String() string {
 }
 
 // stopsClients reports whether the partition is unavailable in whole or in part, and not only under-replicated.
-func (r blockedReplica) stopsClients() bool { return r.Obstacle != string(replica.Diverged) }
+func (r blockedReplica) stopsClients() bool {
+	return r.Obstacle != string(replica.Diverged) && r.Obstacle != string(replica.Failing)
+}
 
 // next returns the advice. A loss is the last choice while an absent node may prevent it.
 func (r blockedReplica) next() []string {
@@ -46,6 +48,8 @@ func (r blockedReplica) next() []string {
 		command = fmt.Sprintf("stop node %d, and run there: %s", r.Node, r.Command)
 	}
 	switch {
+	case r.Obstacle == string(replica.Failing):
+		command = fmt.Sprintf("wait: node %d retries; if that lasts, on node %[1]d: %s", r.Node, r.Command)
 	case len(r.WaitsFor) > 0:
 		which, _ := nodesNamed(r.WaitsFor)
 		steps = append(steps, fmt.Sprintf("%s waits for %s, which may have the missing records", r.partition, which))

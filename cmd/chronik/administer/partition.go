@@ -16,6 +16,7 @@ import (
 
 	"chronik.dev/chronik/broker/acl"
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/broker/replica"
 	"chronik.dev/chronik/broker/words"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
@@ -106,14 +107,15 @@ func electUnclean(a *output.App, s *session, set kadm.TopicsSet, yes bool, comma
 			continue
 		}
 		for _, r := range blockedOn(node, kafka.UnservedOf(dirs)) {
-			if !set.Lookup(r.Topic, r.Partition) {
+			if !set.Lookup(r.Topic, r.Partition) || r.Obstacle == string(replica.Failing) {
 				continue
 			}
 			if r.Command != "" {
 				return output.Refusedf("%s; stop node %d, and run there: %s; nothing was changed", r, node, r.Command)
 			}
 			details[r.partition] = fmt.Sprintf("node %d continues with this loss: %s", node, r.Reason)
-			losses = append(losses, fmt.Sprintf("%s may lose acknowledged records (node %d: %s)", r.partition, node, r.Reason))
+			loss := fmt.Sprintf("%s may lose acknowledged records (node %d: %s)", r.partition, node, r.Reason)
+			losses = append(losses, loss)
 		}
 	}
 	for _, t := range set.Sorted() {
