@@ -308,6 +308,15 @@ func confState(s consensus.Status) string {
 // SetListeners registers this process as the broker under the addresses that clients shall use, then serves: the leader epoch of every
 // partition that it leads rises, __consumer_offsets begins to load. Called once.
 func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // a node that has stopped itself does not wait for its registration
+		select {
+		case <-b.failed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	err := b.awaitLeader(ctx)
 	if err == nil {
 		err = b.registerAs(ctx, b.process, endpoints)

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metapb"
 	"chronik.dev/chronik/broker/vfs"
@@ -39,6 +42,36 @@ func TestDiverged(t *testing.T) {
 			t.Errorf("it stopped with %v", err)
 		}
 		g.call(func() { delete(g.nodes, intact) })
+		g.end()
+	})
+}
+
+// The same, where the leader's entry has the term of the committed one because its voters have forgotten that term.
+func TestDivergedInOneTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		leader := g.leader()
+		p := metadata.NewProposer([16]byte{1})
+		mustPropose(t, g.nodes[leader], encode(t, p, &metapb.AllocateProducerIds{Count: 1}))
+		g.agree()
+		id := members[(slices.Index(members[:], leader)+1)%len(members)]
+		n := g.nodes[id]
+		last, _ := n.storage.LastIndex()
+		entries, err := n.storage.Entries(last, last+1, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		other := proto.CloneOf(entries[0])
+		other.Data = encode(t, p, &metapb.AllocateProducerIds{Count: 7})
+		n.messages <- &raftpb.Message{
+			Type: raftpb.MsgApp.Enum(), From: &leader, To: &id, Term: other.Term,
+			Index: new(last - 1), LogTerm: other.Term, Entries: []*raftpb.Entry{other},
+		}
+		<-n.Failed()
+		if err := n.Err(); !errors.Is(err, ErrDiverged) {
+			t.Errorf("it stopped with %v", err)
+		}
+		g.call(func() { delete(g.nodes, id) })
 		g.end()
 	})
 }

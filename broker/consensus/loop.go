@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -127,21 +128,33 @@ func (n *Node) diverged(m *raftpb.Message) error {
 		return nil
 	}
 	index, term := m.GetIndex(), m.GetLogTerm()
+	var sent *raftpb.Entry
 	for _, e := range m.GetEntries() {
 		if e.GetIndex() <= n.applied {
-			index, term = e.GetIndex(), e.GetTerm()
+			index, term, sent = e.GetIndex(), e.GetTerm(), e
 		}
 	}
 	if index == 0 || index > n.applied {
 		return nil
 	}
-	if own, err := n.storage.Term(index); err == nil && own != term { // an error: it is compacted
-		return fmt.Errorf("%w: entry %d has term %d here and term %d on member %x. To follow that leader, "+
-			"move %s away and start again. To keep this node's metadata, stop all nodes and "+
-			"run `chronik recover collect` here",
-			ErrDiverged, index, own, term, m.GetFrom(), n.o.Dir)
+	own, err := n.storage.Term(index)
+	if err != nil || own == term && !n.differs(sent) { // an error: it is compacted
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: entry %d of term %d is not the entry of term %d that member %x has. To follow that leader, "+
+		"move %s away and start again. To keep this node's metadata, stop all nodes and "+
+		"run `chronik recover collect` here",
+		ErrDiverged, index, own, term, m.GetFrom(), n.o.Dir)
+}
+
+// differs reports whether the local entry at the index of e has other content. Equal terms do not exclude that: a
+// majority that was rolled back uses its forgotten terms a second time.
+func (n *Node) differs(e *raftpb.Entry) bool {
+	if e == nil {
+		return false
+	}
+	own, err := n.storage.Entries(e.GetIndex(), e.GetIndex()+1, math.MaxUint64)
+	return err == nil && len(own) == 1 && !bytes.Equal(own[0].GetData(), e.GetData())
 }
 
 // tick is called once a tick.
