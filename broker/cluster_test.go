@@ -83,6 +83,16 @@ func (m *members) open(id int32, disk *vfs.Mem) (*member, error) {
 }
 
 func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
+	n, err := m.openUnregistered(id, disk)
+	if err != nil {
+		return n, err
+	}
+	endpoints := []metadata.Endpoint{{Name: "PLAINTEXT", Host: "localhost", Port: uint16(9000 + id)}}
+	return n, n.SetListeners(m.t.Context(), endpoints)
+}
+
+// openUnregistered opens a node's data directory, which needs no quorum.
+func (m *members) openUnregistered(id int32, disk *vfs.Mem) (*member, error) {
 	l, err := net.Listen("tcp", m.at[id])
 	if err != nil {
 		return nil, err
@@ -105,10 +115,7 @@ func (m *members) openOnce(id int32, disk *vfs.Mem) (*member, error) {
 		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(cmp.Or(m.log, slog.DiscardHandler)),
 		Version: "test", OpenFiles: 64, Peer: n.port, PeerAddress: m.at[id], Now: m.clocks[id],
 	})
-	if err != nil {
-		return n, err
-	}
-	return n, n.SetListeners(m.t.Context(), []metadata.Endpoint{{Name: "PLAINTEXT", Host: "localhost", Port: uint16(9000 + id)}})
+	return n, err
 }
 
 // cut cuts a node's power and returns what its disk has kept: nothing that was not synced.

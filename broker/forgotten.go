@@ -12,6 +12,7 @@ import (
 
 	"chronik.dev/chronik/broker/datadir"
 	"chronik.dev/chronik/broker/partition"
+	"chronik.dev/chronik/broker/peerpb"
 	"chronik.dev/chronik/broker/raftlog"
 	"chronik.dev/chronik/broker/recovery"
 	"chronik.dev/chronik/broker/wal"
@@ -35,7 +36,33 @@ func (b *Broker) rejoin(ctx context.Context, why error) (*invitation, error) {
 	if err != nil || why == nil {
 		return cluster, err
 	}
+	if damage := (*raftlog.DamageError)(nil); errors.As(why, &damage) {
+		if err := b.awaitOtherLeader(ctx, why); err != nil {
+			return nil, err
+		}
+	}
 	return cluster, b.discardRaft(why)
+}
+
+// awaitOtherLeader waits until the other nodes have a leader, which can replace a damaged raft/. If theirs are damaged
+// too, the offline tools need what is left of each.
+func (b *Broker) awaitOtherLeader(ctx context.Context, why error) error {
+	for {
+		for _, address := range b.static.Peers() {
+			probe, cancel := context.WithTimeout(ctx, probeTimeout)
+			node, r, err := b.network.Probe(probe, address, &peerpb.BeatRequest{NodeId: b.nodeID})
+			if cancel(); err == nil && node.ID != b.nodeID && r.GetLeader() != 0 {
+				return nil
+			}
+		}
+		b.warnOnce("this node keeps its damaged Raft state until the other nodes have elected a leader", why.Error(),
+			"start all other nodes. If they still elect no leader, stop all nodes and see `chronik recover --help`")
+		select {
+		case <-ctx.Done():
+			return errors.Join(why, context.Cause(ctx))
+		case <-time.After(joinPause):
+		}
+	}
 }
 
 // discardRaft moves raft/ to quarantine/ and draws a new member ID. Raft is not running.
@@ -87,7 +114,7 @@ func (b *Broker) boot(o recovery.Options) (*recovery.Result, error) {
 		return result, err
 	}
 	list, alone, listErr := b.onDisk()
-	if listErr != nil || alone != "" || len(list) == 0 {
+	if listErr != nil || alone != "" || len(list) == 0 && len(b.Image().Brokers) < 2 {
 		if alone != "" {
 			err = fmt.Errorf("%w; the other nodes cannot replace the journal: %s is on this one alone", err, alone)
 		}

@@ -20,7 +20,7 @@ const (
 )
 
 func (b *Broker) startBackground() {
-	for _, run := range []func(){b.reconciler, b.checkpoints, b.maintenance, b.cleaning, b.leaderEpochs, b.watch, b.membership, b.tellExtent, b.mending, b.rereading} {
+	for _, run := range []func(){b.reconciler, b.checkpoints, b.maintenance, b.cleaning, b.leaderEpochs, b.watch, b.membership, b.tellExtent, b.mending, b.rereading, b.writeWatermarks} {
 		b.background.Add(1)
 		go func() {
 			defer b.background.Done()

@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -141,7 +140,7 @@ func (p peers) Beat(ctx context.Context, from peer.Node, r *peerpb.BeatRequest) 
 
 func (p peers) Replicas(from peer.Node, s peer.Stream) error {
 	if !p.b.ready.Load() {
-		return errors.New("this node is starting")
+		return nil // the node is starting; the other one opens the stream again
 	}
 	return p.b.replicas.Serve(from.ID, s)
 }
@@ -171,7 +170,7 @@ func (b *Broker) startReplicas() {
 			i.Next = statusCommand
 			b.incident(i)
 		},
-		Accepted: b.lossAccepted, Offline: b.offline, Keep: b.keepTruncated,
+		Committed: b.readWatermarks(), Accepted: b.lossAccepted, Offline: b.offline, Keep: b.keepTruncated,
 		Lag:    func() time.Duration { return time.Duration(b.Config().ReplicaLagTimeMaxMs()) * time.Millisecond },
 		MinISR: b.minISROf, Full: b.diskFull,
 	})

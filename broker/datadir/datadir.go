@@ -400,6 +400,6 @@ func ours(name string) bool {
 // harmless says whether a name that is no data is no finding either: what file systems and interrupted replacements leave, and the audit log with its predecessor.
 func harmless(name string) bool {
 	base, _ := statefile.Base(name)
-	return name == "lost+found" || base == IdentityBase || IsMarker(name) ||
+	return name == "lost+found" || base == IdentityBase || IsMarker(name) || name == WatermarksFile ||
 		strings.HasSuffix(name, vfs.TempSuffix) || strings.TrimSuffix(name, ".1") == AuditFile
 }

@@ -32,6 +32,10 @@ func (r *Replay) unread(file string, at int64, err error) error {
 		Evidence: err.Error()}}
 }
 
+// LostWAL reports whether the partition is held because the node replaced its WAL by an empty one. The state then says
+// nothing about the partition: only its files do, and it is unknown what followed them.
+func (s *State) LostWAL() bool { return s.Held != 0 && s.HeldFile == "" && s.End == 0 }
+
 // HeldCode says why a partition is held. The checkpoint keeps the text of the error that stopped it, which is that of a DamageError where files were
 // short.
 func (s *State) HeldCode() finding.Code {

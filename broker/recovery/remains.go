@@ -52,9 +52,7 @@ func Remains(env *partition.Env, st partition.State, cfg partition.Config, maxEp
 	if err != nil {
 		return nil, err
 	}
-	// Renew lists a partition as held and empty, without any frame.
-	renewed := st.Held != 0 && st.HeldFile == "" && st.End == 0
-	r.EndUnknown = renewed || st.Doubt.There || strings.Contains(st.HeldReason, unnamedLoss)
+	r.EndUnknown = st.LostWAL() || st.Doubt.There || strings.Contains(st.HeldReason, unnamedLoss)
 	if st.HeldFile != "" {
 		complete, err := addHeldFrames(r, env, st)
 		if err != nil {

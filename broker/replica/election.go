@@ -13,6 +13,9 @@ import (
 // compareInterval is how often an elected replica that cannot lead yet asks the other replicas again.
 const compareInterval = 100 * time.Millisecond
 
+// comparePause separates two rounds. A follower that waits for its comparison asks for another round after each.
+const comparePause = 20 * time.Millisecond
+
 // comparer compares unverified logs with the other replicas until the Manager closes.
 func (m *Manager) comparer() {
 	defer m.tasks.Done()
@@ -27,6 +30,7 @@ func (m *Manager) comparer() {
 		began := m.now()
 		if again = nil; m.compareAll() {
 			again = time.After(max(compareInterval, m.now()-began))
+			time.Sleep(comparePause)
 		}
 	}
 }

@@ -36,6 +36,9 @@ type Options struct {
 	Serving  func()                   // is told that more logs pass Serves; may be nil
 	Incident func(partition.Incident) // may be nil
 	Accepted func(Blocked)            // is told that an operator overrides a blocked replica; may be nil
+	// Committed returns the highest offset that a log which was just opened is known to have committed. If it is nil,
+	// that is the log's high watermark.
+	Committed func(*partition.Log) int64
 	// Keep saves the records that a follower is about to truncate. The truncation waits until it has succeeded.
 	Keep func(log *partition.Log, t Truncation) error
 }
@@ -77,6 +80,9 @@ func NewManager(o Options) *Manager {
 	}
 	if o.Full == nil {
 		o.Full = func(int32) bool { return false }
+	}
+	if o.Committed == nil {
+		o.Committed = (*partition.Log).HighWatermark
 	}
 	if o.Serving == nil {
 		o.Serving = func() {}

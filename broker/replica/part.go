@@ -51,7 +51,7 @@ type part struct {
 
 // newPart wraps a log. fresh says that the partition has no history from before this process.
 func (m *Manager) newPart(id ID, log *partition.Log, fresh bool) *part {
-	core := New(m.o.NodeID, log.HighWatermark(), log.Ends())
+	core := New(m.o.NodeID, m.o.Committed(log), log.Ends())
 	if !fresh {
 		core.Restarted()
 	}

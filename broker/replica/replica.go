@@ -100,6 +100,7 @@ func (r *Replica) Hello() (h Hello, ok bool) {
 
 // Greet answers a follower.
 func (r *Replica) Greet(node int32, h Hello, now time.Duration) (Welcome, error) {
+	r.notice(node, h)
 	if err := r.Joined(node, h.LeaderEpoch, h.Session, now); err != nil {
 		return Welcome{}, err
 	}

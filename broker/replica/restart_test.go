@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"chronik.dev/chronik/broker/metapb"
 )
 
 // commit has so many records acknowledged by the whole ISR, one batch each.
@@ -148,5 +150,21 @@ func TestFailingFollower(t *testing.T) {
 		if blocked := late.m().Blocked(); len(blocked) > 0 {
 			t.Errorf("still blocked: %+v", blocked)
 		}
+	})
+}
+
+// TestLateReplicaTakesOverFromSuccessor: the same after a failover, whose new leader does not know that its log was
+// never compared with the late replica.
+func TestLateReplicaTakesOverFromSuccessor(t *testing.T) {
+	clustered(t, 2, func(c *cluster) {
+		c.withoutThirdNode()
+		c.until("node 2 to be verified", func() bool {
+			s, _ := c.nodes[1].m().summary(tID)
+			return s.Current
+		})
+		c.command(c.nodes[0], &metapb.ElectLeaders{Partitions: []*metapb.Election{{TopicId: topicID[:], NodeId: 2}}})
+		c.leader()
+		c.nodes[2].start()
+		c.until("the records on node 1", func() bool { return c.nodes[0].log.HighWatermark() == 10 })
 	})
 }

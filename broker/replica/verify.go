@@ -8,14 +8,15 @@ import (
 
 // trust is what a replica has learned about its own log since its node started.
 type trust struct {
-	unverified bool    // the log may be stale: the replica does not lead before it has compared it with the others
-	goal       int64   // as a follower it is verified when its log reaches this offset,
-	goalOf     Session // in this session
-	committed  int64   // the highest offset that it knows to have been committed
-	unheard    []int32 // replicas that were absent when it began to lead; they are compared before they may follow
-	unmet      []int32 // the same, until they have truncated their logs
-	since      int32   // the leader epoch in which it began to lead
-	confirmed  bool    // a second member of the ISR had the same records at that time
+	unverified bool            // the log may be stale: the replica does not lead before it has compared it with the others
+	goal       int64           // as a follower it is verified when its log reaches this offset,
+	goalOf     Session         // in this session
+	committed  int64           // the highest offset that it knows to have been committed
+	unheard    []int32         // replicas that were absent when it began to lead; they are compared before they may follow
+	unmet      []int32         // the same, until they have truncated their logs
+	noticed    map[int32]int64 // by node, the broker epoch in which a follower had a longer log than this leader
+	since      int32           // the leader epoch in which it began to lead
+	confirmed  bool            // a second member of the ISR had the same records at that time
 }
 
 // Restarted says that the log was read from a disk, which may hold an older state than the ISR suggests.
@@ -44,7 +45,7 @@ func (r *Replica) Conclude(s Survey) Decision {
 	d := Decide(r.a, s)
 	switch d.Action {
 	case Lead:
-		r.trust = trust{unheard: d.Unheard, unmet: d.Unheard, since: r.a.LeaderEpoch, confirmed: d.Confirmed}
+		r.trust = trust{noticed: r.noticed, unheard: d.Unheard, unmet: d.Unheard, since: r.a.LeaderEpoch, confirmed: d.Confirmed}
 		r.leads = true
 		r.give()
 		r.advance()
@@ -75,11 +76,25 @@ func (r *Replica) Heard(o Summary) (diverges int64) {
 	switch c := (comparison{a: r.a, Survey: Survey{Own: own}}); {
 	case !c.counts(&o) || o.End <= common:
 		return -1
+	case !slices.Contains(r.unmet, o.Node) && (own.End > common || o.HighWatermark <= common):
+		return -1 // an unreplicated tail, or records that the follower itself refuses to truncate
 	case own.End <= common:
 		r.unverified, r.leads = true, false
 		return -1
 	}
 	return common
+}
+
+// notice makes a follower wait for a comparison if its log goes on after the end of this leader's, once for each of
+// its incarnations. Usually that is an unreplicated tail, but this leader may have copied its log from a stale one.
+func (r *Replica) notice(node int32, h Hello) {
+	if r.Leads(h.LeaderEpoch) != nil || h.End <= r.ends.End || r.noticed[node] == h.Session.BrokerEpoch {
+		return
+	}
+	if r.noticed == nil {
+		r.noticed = map[int32]int64{}
+	}
+	r.noticed[node], r.unheard = h.Session.BrokerEpoch, append(slices.Clone(without(r.unheard, node)), node)
 }
 
 // sharedHistory returns the part of another replica's log that may be a copy of this leader's. A replica that has been

@@ -1,0 +1,57 @@
+package broker
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"chronik.dev/chronik/broker/datadir"
+	"chronik.dev/chronik/broker/vfs"
+)
+
+// TestHighWatermarkSurvivesCrash: without a checkpoint, a follower still knows what it must not truncate.
+func TestHighWatermarkSurvivesCrash(t *testing.T) {
+	m := orders(t, "delete")
+	m.order(0, 5)
+	n := m.nodes[2]
+	m.await("the high watermark in its file", func() bool {
+		all := n.dir.ReadWatermarks()
+		return len(all) == 1 && all[0].Offset == 5
+	})
+	const file = "data/" + datadir.WatermarksFile
+	hint, err := n.disk.Bytes(file)
+	disk := m.cutAll(map[int32]*vfs.Mem{})[2]
+	if err := errors.Join(err, vfs.WriteFile(disk, file, hint)); err != nil { // kill -9 keeps what was not fsynced
+		t.Fatal(err)
+	}
+	alone, err := m.openUnregistered(2, disk)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer alone.stop()
+	l := alone.allLogs()[0]
+	if got := alone.readWatermarks()(l); l.HighWatermark() != 0 || got != 5 {
+		t.Errorf("the checkpoint says %d and the file %d, want 0 and 5", l.HighWatermark(), got)
+	}
+}
+
+// TestDamagedRaftIsKeptWithoutLeader: when every node's Raft state is damaged, none replaces its own by nothing.
+func TestDamagedRaftIsKeptWithoutLeader(t *testing.T) {
+	m := orders(t, "delete")
+	m.order(0, 1)
+	disks, log := m.cutAll(map[int32]*vfs.Mem{}), m.captureLog()
+	for id, disk := range disks {
+		if err := flip("data/raft/hardstate.0", "data/raft/hardstate.1")(disk); err != nil {
+			t.Fatal(err)
+		}
+		m.startLater(id, disk)
+	}
+	m.await("three nodes that wait", func() bool { return log.count("keeps its damaged Raft state") >= 3 })
+	for id, disk := range disks {
+		for _, name := range disk.Files() {
+			if strings.Contains(name, "quarantine/raft") {
+				t.Fatalf("node %d has moved %s", id, name)
+			}
+		}
+	}
+}
