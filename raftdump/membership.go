@@ -25,10 +25,11 @@ type Membership struct {
 	// RaftUsable is true if a node would start on raft/ as it is.
 	RaftUsable bool
 
-	root     string
-	node     int32
-	image    *metadata.Image // nil if the metadata is lost
-	settings *config.NodeFiles
+	root       string
+	node       int32
+	identified bool            // node is known
+	image      *metadata.Image // nil if the metadata is lost
+	settings   *config.NodeFiles
 }
 
 // Membership reads the metadata in raft/. Where that cannot be trusted, the checkpoint is evidence too. The
@@ -43,7 +44,7 @@ func (d *Dir) Membership() *Membership {
 	}
 	id, identified := d.identity()
 	if identified {
-		m.node = id.NodeID
+		m.node, m.identified = id.NodeID, true
 		m.readMetadata(d, id.MemberID)
 	}
 	checkpoint, _, err := partition.LoadCheckpoint(d.FS, d.Root, id.DirectoryID)
@@ -64,6 +65,15 @@ func (d *Dir) Membership() *Membership {
 	m.Member = m.Evidence != ""
 	m.Known = m.Member || m.image != nil
 	return m
+}
+
+// NodeConflict reports whether the node's settings have another node.id than the directory.
+func (m *Membership) NodeConflict() (own, configured int32, differ bool) {
+	if !m.identified || m.settings == nil {
+		return 0, 0, false
+	}
+	configured = m.settings.NodeID()
+	return m.node, configured, configured >= 0 && configured != m.node
 }
 
 // readMetadata applies what is left of the Raft log and looks for other nodes in the result.

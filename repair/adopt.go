@@ -90,6 +90,23 @@ func (a *adoption) adoptOne(k Known, h *recovery.History) error {
 	return nil
 }
 
+// adoptAfterLostWAL takes the files of the partitions that a cluster member has not repaired since it lost its WAL.
+// The checkpoint lists them as empty, which would discard their records and call that no loss.
+func (a *adoption) adoptAfterLostWAL(list []Known) error {
+	for _, k := range list {
+		h := a.Partitions[recovery.Key{ID: k.ID, Partition: k.Partition}]
+		if h == nil || !h.Listed || h.Dropped || !h.State.LostWAL() {
+			continue
+		}
+		h.State.Epoch = k.Epoch
+		if err := a.adoptRest(h); err != nil {
+			return fmt.Errorf("recover %s: %w", a.o.Dir, err)
+		}
+		h.Adopted.Proven, h.Adopted.Doubt = false, "its WAL was lost, so it is unknown what followed its files"
+	}
+	return nil
+}
+
 // adoptShort gives partitions whose files are less than the checkpoint promises the state that is left of them. Those that the journal cuts or replaces
 // files of are not judged by their sizes.
 func (a *adoption) adoptShort() error {

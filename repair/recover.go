@@ -25,7 +25,7 @@ func GiveUp(o recovery.Options, list []Known, renewed string) (*recovery.Result,
 	}
 	s.Renewed = renewed
 	a := &adoption{Survey: s, o: o, topics: filepath.Join(o.Dir, datadir.TopicsDir)}
-	if err := errors.Join(a.adoptShort(), a.adopt(list)); err != nil {
+	if err := errors.Join(a.adoptAfterLostWAL(list), a.adoptShort(), a.adopt(list)); err != nil {
 		return nil, err
 	}
 	for _, k := range list {

@@ -58,7 +58,9 @@ func Regroup(d *Draft, r *quorum.Recovery) error {
 // explain says what the recovery does and loses.
 func (d *Draft) explain(r *quorum.Recovery, me int) {
 	d.Say("cluster %s goes on in recovery epoch %d with %s", r.ClusterID, r.Epoch, members(r.Survivors))
-	d.Say("given up for good: %s; each is refused if it comes back with its old directory, and joins with an empty one", members(r.Dead))
+	d.Say("given up for good: %s; keep their old directories from starting: one is refused only once it meets a "+
+		"recovered node, and until then a majority of them would accept records; they join with empty ones",
+		members(r.Dead))
 	if me == 0 {
 		d.Say("this node has the best log of the metadata; it leads the group as soon as it starts")
 	} else {

@@ -101,6 +101,9 @@ var causes = []cause{
 	{"excluded", has(finding.Excluded),
 		"The cluster has excluded this directory (%s), and no node starts on it. Keep it if it may hold records " +
 			"that the cluster lacks.", ""},
+	{"other-node", has(finding.OtherNode),
+		"This directory belongs to another node than the settings name (%s): volumes were swapped. Mount this " +
+			"node's own volume, and then start the node.", "{SERVE}"},
 	{"other-directory", corruptWith(finding.Foreign),
 		"There are files of another data directory here (%s): restore this one's if you have them; else a plan goes on with what is this one's.", repairPlan},
 	{"identity-lost", corruptWith(finding.IdentityLost),
@@ -312,7 +315,7 @@ func (t *Target) circumstances() (out []finding.Finding) {
 		out[i].Next, out[i].Remedy = t.serve(), finding.Restart
 		out[i].Explain()
 	}
-	return slices.Concat(out, t.permissions(), t.exclusion(), t.rollback())
+	return slices.Concat(out, t.permissions(), t.exclusion(), t.rollback(), t.otherNode())
 }
 
 // NextCommands lists every form of command that findings and diagnoses end with, with "DIR", "orders-0" and 7 in the places, so that a test

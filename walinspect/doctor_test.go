@@ -34,6 +34,7 @@ var notices = map[finding.Code]string{
 	finding.Founding: "founding", finding.DiskFull: "disk-full", finding.DiskLow: "disk-low", finding.ReadOnlyDisk: "read-only", finding.OtherOwner: "other-owner", finding.CopyOlder: "copy", finding.CopyMissing: "copy", finding.ManifestCopy: "copy",
 	finding.UnknownFile: "unknown-file", finding.LedgerLine: "notice", finding.SpareMissing: "notice",
 	finding.NotWritable: "not-writable", finding.Excluded: "excluded", finding.RolledBack: "rolled-back",
+	finding.OtherNode: "other-node",
 }
 
 var log0 = segment.Log.Name(0)

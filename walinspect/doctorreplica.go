@@ -204,6 +204,21 @@ func (t *Target) rollback() []finding.Finding {
 	return []finding.Finding{f}
 }
 
+// otherNode reports a directory whose identity contradicts node.id in the settings that name it.
+func (t *Target) otherNode() []finding.Finding {
+	own, configured, differ := t.membership().NodeConflict()
+	if !differ {
+		return nil
+	}
+	f := finding.Finding{
+		Code: finding.OtherNode, Verdict: finding.Corrupt, File: datadir.IdentityBase, Record: "identity",
+		Evidence: fmt.Sprintf("the directory belongs to node %d, and the settings have node.id=%d", own, configured),
+		Next:     t.serve(), Remedy: finding.Examine,
+	}
+	f.Explain()
+	return []finding.Finding{f}
+}
+
 // firstNames lists up to three names and counts the rest.
 func firstNames(names []string) string {
 	const most = 3

@@ -38,6 +38,7 @@ const (
 	OtherOwner      // the user who owns the directory may not write it
 	HalfRepaired    // a repair was interrupted
 	Excluded        // the directory must not take part in its cluster
+	OtherNode       // the directory belongs to another node than its settings name
 	RolledBack      // the directory is older than what its node had acknowledged
 	LedgerLine      // a line of the incident ledger is damaged
 
@@ -127,7 +128,7 @@ var words = map[Code]string{
 	JournalGone: "file-missing", JournalUnusable: "unusable", RaftGone: "file-missing", Founding: "founding", DiskFull: "disk-full",
 	DiskLow: "disk-low", ReadOnlyDisk: "read-only", OtherOwner: "not-writable",
 	HalfRepaired: "repair-half-done", LedgerLine: "damaged line", Excluded: "excluded",
-	RolledBack: "rolled-back",
+	RolledBack: "rolled-back", OtherNode: "other-node",
 
 	SectorCheck: "sector-check", GroupHead: "group-head", GroupFields: "group-fields", GroupChain: "chain", GroupsMissing: "groups-missing",
 	FrameType: "frame-type", SegmentHeader: "segment-header", SegmentMissing: "file-missing", SegmentRolledBack: "file-rolled-back",

@@ -123,6 +123,10 @@ var adviceCases = []adviceCase{
 	{status: "an intact copy of offsets 22 to 22", name: "missing-range", nodes: memberOnly, lossy: true,
 		fault: killNode3 + "send 5; " + killNode + killNode2 + "newest $DIR; flip $SEGMENT @value-23; " +
 			"rm $N2/data/wal; member $CONFIG; " + startNode2 + startNode3},
+	{status: "partition elect orders-0 --unclean", name: "two-corrupt-and-one-lost", nodes: memberOnly, lossy: true,
+		fault: "until value-20 consume orders --until-end; " + killNode + killNode2 + killNode3 +
+			"newest $DIR; flip $SEGMENT @value-7; newest $N2/data; flip $SEGMENT @value-13; rm $N3/data; " +
+			"member $CONFIG; " + startNode2 + "until 'waits for node 3' cluster status; " + startNode3},
 	{status: "began at offsets [20]", name: "lost-marker", nodes: memberOnly, lossy: true,
 		fault: "transact t orders 2 abort; send 1; until value-21 consume orders --until-end --isolation committed; " +
 			killNode + killNode2 + killNode3 + "unmark $DIR orders; unmark $N2/data orders; unmark $N3/data orders; " +
@@ -143,6 +147,7 @@ var adviceCases = []adviceCase{
 // adviceNotObeyed are the diagnoses of doctor that have no case, with the reason.
 var adviceNotObeyed = map[string]string{
 	"not-mounted":      "the advice is to mount a volume; links.txt checks the diagnosis",
+	"other-node":       "the advice is to mount another volume; member/swapped.txt checks the diagnosis",
 	"denied":           "needs a second user; permissions.txt checks the diagnosis",
 	"not-writable":     "needs a second user; permissions.txt checks the diagnosis",
 	"other-owner":      "needs a second user; permissions.txt checks the diagnosis",

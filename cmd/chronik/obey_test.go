@@ -157,6 +157,9 @@ var statusAdvice = []struct {
 	pattern string
 	act     func(o operator, match []string) bool
 }{
+	{`waits for nodes? ([\d, and]+), which may have`, func(o operator, m []string) bool {
+		return slices.ContainsFunc(nodeIDs(m[1]), o.running) // it is starting: the loss that follows is not necessary
+	}},
 	{`^start nodes until more than half|^wait: |waits for node|^add a third node`, func(operator, []string) bool {
 		return false // these explain, or nothing is wrong
 	}},
@@ -295,6 +298,7 @@ var lossStatements = []*regexp.Regexp{
 	regexp.MustCompile(`orders-0 .* with this loss: .* offsets (\d+) to (\d+)`),
 	regexp.MustCompile(`orders-0 .* with this loss: .* from offset (\d+) on()`),
 	regexp.MustCompile(`orders-0 .* with this loss: .* an unknown number of records()()`),
+	regexp.MustCompile(`orders-0 .* from an unknown offset()() on is lost`),
 }
 
 func cmdAccount(ts *testscript.TestScript, _ bool, args []string) {

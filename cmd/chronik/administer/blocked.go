@@ -83,11 +83,21 @@ func (st *clusterStatus) adviseBlocked() {
 	}
 }
 
+// stoppedInISR reports whether a member of a partition's ISR is up, and has its replica offline.
+func (st *clusterStatus) stoppedInISR(d kadm.PartitionDetail) bool {
+	return slices.ContainsFunc(st.Stopped, func(r stoppedReplica) bool {
+		return r.partition == partition{d.Topic, d.Partition} && (slices.Contains(d.ISR, r.Node) || len(d.Replicas) == 1)
+	})
+}
+
 // adviseStopped adds the advice for offline replicas. Those of a replicated partition are repaired without an operator.
 func (st *clusterStatus) adviseStopped(meta *kadm.Metadata) {
 	for _, r := range st.Stopped {
 		next := r.next()
-		if len(meta.Topics[r.Topic].Partitions[r.Partition].Replicas) > 1 {
+		if d := meta.Topics[r.Topic].Partitions[r.Partition]; len(d.Replicas) > 1 {
+			if d.Leader < 0 && !st.stoppedInISR(d) {
+				continue // no repair begins before the partition has a leader, for which there is other advice
+			}
 			next = fmt.Sprintf("wait: node %d repairs its replicas from the other nodes; if that lasts, %s", r.Node, next)
 		}
 		if !slices.Contains(st.Next, next) && !st.blocked(r.partition) {

@@ -370,7 +370,7 @@ func (st *clusterStatus) advise(meta *kadm.Metadata) {
 		}
 		d := meta.Topics[p.Topic].Partitions[p.Partition]
 		switch {
-		case d.Leader >= 0 || slices.ContainsFunc(st.Stopped, func(r stoppedReplica) bool { return r.partition == p }): // its node says more
+		case d.Leader >= 0 || st.blocked(p) || st.stoppedInISR(d): // its node says more
 		case len(d.ISR) > 0:
 			say("%s waits for node %s, which has every acknowledged record", p, strings.ReplaceAll(output.Numbers(d.ISR), ",", " or "))
 		default:
