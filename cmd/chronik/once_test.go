@@ -91,7 +91,12 @@ func TestWrittenOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	n := serveOn(t, dir, "chronik.local.copies=1")
 	succeed(t, fmt.Sprintf("topic create large --partitions %d --bootstrap %s", partitions, n.kafka))
-	acked := bulk(t, n, "large", partitions, 4<<20, n.kill)
+	succeed(t, "topic create barrier --bootstrap "+n.kafka)
+	acked := bulk(t, n, "large", partitions, 4<<20, func() {
+		// The metric counts a batch before its WAL frame is written. An acknowledged record proves that it is.
+		succeed(t, "produce barrier record --bootstrap "+n.kafka)
+		n.kill()
+	})
 	verifies(t, dir)
 	succeed(t, "wal replay --to-dir "+dir+"-copy "+dir) // fails if a partition differs
 
