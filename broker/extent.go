@@ -47,7 +47,8 @@ func (b *Broker) tellExtent() {
 	}
 }
 
-// tellOthers reports this node's extent, and whether its disk is full, to every verified member, and reads their clocks.
+// tellOthers reports this node's extent, and whether its disk is full, to every verified member,
+// and reads their clocks.
 func (b *Broker) tellOthers() {
 	ctx, cancel := context.WithTimeout(b.draining, askTime)
 	defer cancel()

@@ -120,7 +120,8 @@ func (b *Broker) boot(o recovery.Options) (*recovery.Result, error) {
 		}
 		return result, errors.Join(err, listErr)
 	}
-	kept, renewErr := recovery.Renew(o, list, "the WAL of this node was lost or unusable, and was replaced by an empty one")
+	kept, renewErr := recovery.Renew(o, list,
+		"the WAL of this node was lost or unusable, and was replaced by an empty one")
 	if renewErr != nil {
 		return result, errors.Join(err, renewErr)
 	}

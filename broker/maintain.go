@@ -20,7 +20,10 @@ const (
 )
 
 func (b *Broker) startBackground() {
-	for _, run := range []func(){b.reconciler, b.checkpoints, b.maintenance, b.cleaning, b.leaderEpochs, b.watch, b.membership, b.tellExtent, b.mending, b.rereading, b.writeWatermarks} {
+	for _, run := range []func(){
+		b.reconciler, b.checkpoints, b.maintenance, b.cleaning, b.leaderEpochs, b.watch, b.membership, b.tellExtent,
+		b.mending, b.rereading, b.writeWatermarks,
+	} {
 		b.background.Add(1)
 		go func() {
 			defer b.background.Done()

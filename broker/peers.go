@@ -108,7 +108,8 @@ func inGroup(c *raftpb.ConfState, member uint64) bool {
 // clients could contradict the others.
 func (b *Broker) outdated(by peer.Node) {
 	dir := words.Quote(b.dir.Path())
-	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, as node %d at %s knows (recovery epoch %d; %s is of epoch %d). "+
+	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, "+
+		"as node %d at %s knows (recovery epoch %d; %s is of epoch %d). "+
 		"No record here was removed. If the plan of the recovery counts this node among the survivors, run chronik recover apply --dir %s PLAN; else keep the directory for the "+
 		"records that only it may have (chronik wal replay), and start the node with an empty one: it joins as a new disk",
 		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, b.self().Recovery.Epoch, dir)

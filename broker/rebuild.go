@@ -22,7 +22,9 @@ var errWaiting = errors.New("the repair waits for another node, or for an operat
 
 // restore writes a log for an offline replica, and returns the state to open it at. others are the summaries of the
 // other replicas.
-func (b *Broker) restore(ctx context.Context, w offlineReplica, f *failure, others []replica.Summary) (restored, error) {
+func (b *Broker) restore(
+	ctx context.Context, w offlineReplica, f *failure, others []replica.Summary,
+) (restored, error) {
 	if w.Leader == b.nodeID {
 		return b.restoreElected(ctx, w, f, others)
 	}
@@ -98,7 +100,9 @@ func (b *Broker) copyFromLeader(ctx context.Context, w offlineReplica, afresh bo
 
 // restoreElected repairs an offline replica that the metadata names as the leader, or hands the partition to a better
 // replica.
-func (b *Broker) restoreElected(ctx context.Context, w offlineReplica, f *failure, others []replica.Summary) (restored, error) {
+func (b *Broker) restoreElected(
+	ctx context.Context, w offlineReplica, f *failure, others []replica.Summary,
+) (restored, error) {
 	id, committed := w.replicaID(), b.lastKnown(w.slot).HighWatermark
 	if slices.ContainsFunc(others, func(o replica.Summary) bool {
 		return slices.Contains(w.ISR, o.Node) && (o.Legacy || o.Current && !o.Corrupt && o.End >= committed)

@@ -20,7 +20,8 @@ import (
 func (b *Broker) openLogs(founding bool) error {
 	cfg := b.static
 	b.env = &partition.Env{
-		FS: vfs.NewHandles(b.fs, b.openFiles), Pool: partition.NewPool(cfg.TailMemoryBytes()), Now: func() int64 { return b.now().UnixMilli() },
+		FS: vfs.NewHandles(b.fs, b.openFiles), Pool: partition.NewPool(cfg.TailMemoryBytes()),
+		Now:    func() int64 { return b.now().UnixMilli() },
 		Logger: b.logger, Incident: b.incident, Damaged: b.damagedLog, Others: &b.extents,
 	}
 	b.env.Placer = partition.NewPlacer(partition.PlacerOptions{

@@ -51,7 +51,10 @@ func readBack(o recovery.Options, s *recovery.Survey) (map[recovery.Key][]recove
 }
 
 // readFrames reads the frames of a partition up to an LSN, 0 for all.
-func readFrames(o recovery.Options, k recovery.Key, files []recovery.HeldFile, upTo wal.LSN, apply func(*wal.Frame) error, missing func(string)) error {
+func readFrames(
+	o recovery.Options, k recovery.Key, files []recovery.HeldFile, upTo wal.LSN,
+	apply func(*wal.Frame) error, missing func(string),
+) error {
 	for _, file := range files {
 		b, err := vfs.ReadFile(o.FS, file.Path, recovery.MaxHeldFile)
 		if err != nil {

@@ -15,7 +15,8 @@ import (
 func (l *Ledger) ReadBack(ctx context.Context, adm *kadm.Client, seeds []string, topic string, opts ...kgo.Opt) (*Verdict, error) {
 	r := l.begin() // before the ends are asked for, so that all of it must be below them
 	r.sort()
-	if err := ReadAll(ctx, adm, seeds, topic, func(rec *kgo.Record) { r.record(rec.Partition, rec.Offset, string(rec.Value)) }, opts...); err != nil {
+	each := func(rec *kgo.Record) { r.record(rec.Partition, rec.Offset, string(rec.Value)) }
+	if err := ReadAll(ctx, adm, seeds, topic, each, opts...); err != nil {
 		return nil, err
 	}
 	return r.end(), nil
@@ -30,8 +31,11 @@ func (l *Ledger) Adopt(ctx context.Context, adm *kadm.Client, seeds []string, to
 	return errors.Join(err, bad)
 }
 
-// ReadAll gives each record of a topic, up to the high watermarks of now. Markers of transactions count for how far it is.
-func ReadAll(ctx context.Context, adm *kadm.Client, seeds []string, topic string, each func(*kgo.Record), opts ...kgo.Opt) error {
+// ReadAll calls each for every record of a topic, up to the current high watermarks.
+// Transaction markers count as progress.
+func ReadAll(
+	ctx context.Context, adm *kadm.Client, seeds []string, topic string, each func(*kgo.Record), opts ...kgo.Opt,
+) error {
 	want, err := ends(ctx, adm, topic)
 	if err != nil {
 		return err

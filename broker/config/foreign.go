@@ -82,7 +82,8 @@ var promises = []struct {
 		"every node is both broker and controller: a file for a controller alone has no use here; take the broker's"},
 	{"controller.quorum.voters", onlyOne, "it names several nodes, and this one would be a cluster of its own; chronik.peers lists the others"},
 	{"controller.quorum.bootstrap.servers", onlyOne, "it names several nodes, and this one would be a cluster of its own; chronik.peers lists the others"},
-	{"zookeeper.connect", singleBroker, "this is the file of one broker of several, which would be a cluster of its own; " +
+	{"zookeeper.connect", singleBroker, "this is the file of one broker of several, " +
+		"which would be a cluster of its own; " +
 		"list the other nodes in chronik.peers, or remove the key to run a single node"},
 }
 

@@ -108,7 +108,8 @@ func (c *Coordinator) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) (group.
 		return invalid("RackId is empty")
 	case joins && req.RebalanceTimeoutMillis == -1:
 		return invalid("a member that joins must say its RebalanceTimeoutMs")
-	case joins && len(req.Topics) > 0: // Kafka also rejects null, which is fatal to a librdkafka consumer that resubscribes
+	case joins && len(req.Topics) > 0:
+		// Kafka also rejects null, which is fatal to a librdkafka consumer that resubscribes.
 		return invalid("a member that joins has no partitions: TopicPartitions must be empty")
 	case joins && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
 		return invalid("a member that joins must say what it subscribes: SubscribedTopicNames or SubscribedTopicRegex")

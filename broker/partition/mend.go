@@ -51,7 +51,8 @@ type Mended struct {
 
 // Mend makes the files of a stopped partition a copy of the leader's log as far as they go, and returns the State to open them at. What is whole stays. Of a
 // damaged or missing segment the part from the first damage on is copied from the source; behind the last whole batch of the newest one the log ends, and
-// goes on by following. Where it stops being a copy of the leader's, it ends too. It may be interrupted anywhere and begun again.
+// goes on by following. Where it stops being a copy of the leader's, it ends too.
+// It may be interrupted anywhere and begun again.
 // Of a compacted topic nothing is used, because it is unknown which records a damaged segment had replaced. Rebuild
 // repairs one without discarding anything.
 func Mend(env *Env, id Identity, cfg Config, o MendOptions) (State, Mended, error) {

@@ -252,7 +252,9 @@ func (r *rebuilder) install() error {
 	}
 	p.Committed(st.HighWatermark)
 	st.Producers, st.Txns = p.State(st.End), p.Txns(st.End)
-	if err := errors.Join(writeMetadata(fsys, r.workshop, st.ID), r.sums.write(), syncFiles(fsys, r.workshop)); err != nil {
+	if err := errors.Join(
+		writeMetadata(fsys, r.workshop, st.ID), r.sums.write(), syncFiles(fsys, r.workshop),
+	); err != nil {
 		return err
 	}
 	old, err := fsys.ReadDir(r.dir)

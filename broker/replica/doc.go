@@ -15,7 +15,7 @@
 //   - A role belongs to a leader epoch, not to a node. When the epoch differs, everything known of followers is discarded, also where the leader is the same.
 //   - Ends of followers count only under the leader epoch and the broker epoch in which they were synced.
 //   - Whoever joins the in-sync set has synced up to the high watermark, and up to the start of the leader's epoch.
-//   - A replica that is elected after a restart compares its log with the other replicas before it serves, and hands the
-//     leadership to one that has more (compare.go).
+//   - A replica that is elected after a restart compares its log with the other replicas before it serves, and hands
+//     the leadership to one that has more (compare.go).
 //   - A follower truncates below its high watermark only after an unclean election (truncation.go).
 package replica

@@ -45,7 +45,9 @@ func (r *Replica) Conclude(s Survey) Decision {
 	d := Decide(r.a, s)
 	switch d.Action {
 	case Lead:
-		r.trust = trust{noticed: r.noticed, unheard: d.Unheard, unmet: d.Unheard, since: r.a.LeaderEpoch, confirmed: d.Confirmed}
+		r.trust = trust{
+			noticed: r.noticed, unheard: d.Unheard, unmet: d.Unheard, since: r.a.LeaderEpoch, confirmed: d.Confirmed,
+		}
 		r.leads = true
 		r.give()
 		r.advance()
