@@ -43,6 +43,9 @@ type part struct {
 	failures int   // attempts to follow that failed since the log last grew
 	failure  error // the last of them
 
+	watched  int64 // as leader: the high watermark when the idle timer was last started
+	watching bool  // that timer runs
+
 	electedAt time.Duration // when the replica first compared its log in order to lead; negative before that
 
 	serving atomic.Bool             // the log is verified, so it may serve clients if it is the leader
@@ -82,6 +85,7 @@ func (p *part) Synced() {
 	}
 	epoch, high, deleted := p.r.a.LeaderEpoch, p.r.HighWatermark(), p.r.Deleted()
 	p.log.Copied(p.r.Everywhere())
+	p.watchHighWatermark()
 	if p.leader != nil && p.r.open {
 		p.leader.push()
 	}
@@ -306,12 +310,7 @@ func (p *part) tick(lag func(node int32) time.Duration, propose bool) *Proposal 
 		return nil
 	}
 	p.r.Logged(p.log.Ends())
-	for _, l := range p.lanes {
-		if l.high.Load() != p.r.HighWatermark() {
-			l.mark.Store(true)
-			l.push()
-		}
-	}
+	p.sendHighWatermark()
 	if !propose {
 		return nil
 	}
