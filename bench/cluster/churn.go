@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/bench/ledger"
@@ -112,6 +113,8 @@ func (c *churn) note(results kgo.ProduceResults) {
 	defer c.mu.Unlock()
 	for _, result := range results {
 		switch r := result.Record; {
+		case errors.Is(result.Err, kerr.InvalidTimestamp):
+			// Not written: the leader's clock is in the past, and it has not compared it with the others yet.
 		case result.Err != nil:
 			c.failed = fmt.Errorf("produce to %s: %w", r.Topic, result.Err)
 		case r.Topic == compactedTopic:
