@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -28,6 +29,10 @@ const (
 	failFastAttempts = 8
 	// maxReportedTopics keeps a ReportFeed command below the size limit.
 	maxReportedTopics = 10_000
+	// maxNamedTopics limits the topics that one message names.
+	maxNamedTopics = 10
+	// addReplicasCommand plans a higher replication factor.
+	addReplicasCommand = "chronik partition reassign plan --replicas N"
 )
 
 // restorer fills this node's replicas of fed topics from an archive, and commits the takeover when all replicas are
@@ -295,10 +300,42 @@ func (j *restoreJob) fill(ctx context.Context, image *metadata.Image, topics []*
 		}
 		return j.storage.waitForWALSpace()
 	}})
+	if err == nil {
+		err = j.compact(ctx, targets)
+	}
 	if err != nil {
 		return err
 	}
 	return j.report(ctx, image, topics, "")
+}
+
+// compact removes from filled logs what compaction had removed from their sources before the point.
+func (j *restoreJob) compact(ctx context.Context, targets []restore.Target) error {
+	options := partition.CompactOptions{
+		Now: time.Now().UnixMilli(), KeyTableBytes: j.meta.Config().CleanerDedupeBytes(),
+		Pace: func(int) error { return ctx.Err() },
+	}
+	for ctx.Err() == nil {
+		var unfinished []restore.Target
+		for _, t := range targets {
+			done, err := t.Log.CompactFed(j.plan.CompactedBelow(t.Source), options)
+			if err != nil {
+				return err
+			} else if !done {
+				unfinished = append(unfinished, t)
+			}
+		}
+		if targets = unfinished; len(targets) == 0 {
+			return nil
+		}
+		if err := j.storage.checkpoint(); err != nil {
+			if !errors.Is(err, partition.ErrNoSpace) {
+				j.life.fail(err)
+			}
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 // report commits that this node has filled its replicas of topics or, with a failure, that it cannot.

@@ -191,7 +191,9 @@ func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, to
 	// Placement balances the whole cluster, so it must see the topics that are placed but not created yet.
 	planned := *image
 	planned.TopicsByID = maps.Clone(image.TopicsByID)
+	settings := j.static.WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], nil)
 	var commands []proto.Message
+	var pinned, reduced []string
 	for _, t := range topics {
 		assignment, err := metadata.PlaceReplicas(&planned, len(t.Partitions), min(t.Replicas, image.UsableBrokers()))
 		if err != nil {
@@ -202,7 +204,21 @@ func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, to
 			placed.Partitions = append(placed.Partitions, metadata.Partition{Replicas: replicas})
 		}
 		planned.TopicsByID[id] = placed
-		commands = append(commands, j.plan.CreateTopic(t, id, assignment))
+		commands = append(commands, j.plan.CreateTopic(t, id, assignment, settings))
+		if len(j.plan.InheritedSettings(t, settings)) > 0 {
+			pinned = append(pinned, t.Name)
+		}
+		if replicas := len(assignment[0]); replicas < t.Replicas && !t.Internal {
+			reduced = append(reduced, fmt.Sprintf("%s (%d of %d)", t.Name, replicas, t.Replicas))
+		}
+	}
+	if len(pinned) > 0 {
+		j.logger.Warn("the archived cluster had other defaults for retention or compaction, which these topics keep as "+
+			"their own settings", "topics", humanize.FirstFew(pinned, maxNamedTopics))
+	}
+	if len(reduced) > 0 {
+		j.logger.Warn("these topics get fewer replicas than they had, because the cluster has too few nodes",
+			"topics", humanize.FirstFew(reduced, maxNamedTopics), "next", "add nodes, then run: "+addReplicasCommand)
 	}
 	for i, outcome := range j.meta.commitAll(ctx, commands) {
 		if outcome.err != nil {

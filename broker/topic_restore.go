@@ -42,6 +42,11 @@ func (b *Broker) restoreTopic(
 	}
 	result.Point, result.Bytes = plan.Point, plan.Bytes
 	result.Description = append(plan.Describe(), source.Cautions()...)
+	settings := b.Config()
+	if inherited := plan.InheritedSettings(source, settings); len(inherited) > 0 {
+		result.Description = append(result.Description, "the topic had other defaults than this cluster has, and gets "+
+			"them as its own settings: "+restore.FormatSettings(inherited))
+	}
 	result.Replicas = min(source.Replicas, image.UsableBrokers())
 	if args.Groups {
 		offsets, err := plan.GroupOffsets(ctx)
@@ -70,7 +75,7 @@ func (b *Broker) restoreTopic(
 	if !apply || result.ID != "" {
 		return result, nil
 	}
-	command := plan.CreateTopic(source, id, assignment)
+	command := plan.CreateTopic(source, id, assignment, settings)
 	command.Name, command.Hidden, result.ID = args.Name, true, ident.Base64(id)
 	if _, err = b.commitAndReconcile(ctx, command); err == nil {
 		b.logger.Info("the restore of a topic begins", "topic", args.Topic, "as", args.Name, "point", plan.Point)

@@ -136,7 +136,9 @@ func (d *Draft) AddPoint(
 	}
 	moved, removed := map[ident.TopicPartition]*archivepb.Position{}, map[ident.TopicPartition]bool{}
 	for id, position := range positions {
-		if recorded := d.recordedPosition(position); !proto.Equal(recorded, d.partitions[id].GetPosition()) {
+		recorded := d.recordedPosition(position)
+		recorded.CompactedBelow = d.compactedBelow(recorded, position.CompactedBelow)
+		if !proto.Equal(recorded, d.partitions[id].GetPosition()) {
 			moved[id] = recorded
 		}
 	}
@@ -181,6 +183,18 @@ func (d *Draft) recordedPosition(position *archivepb.Position) *archivepb.Positi
 	// The archive has none of the records. The partition is restored empty, and does not use its offsets again.
 	out.Start = out.End
 	return out
+}
+
+// compactedBelow returns how far a partition is compacted at a new point. A leader knows only what it has compacted
+// since its startup, so the offset of the previous point counts too, unless the archive's log was replaced since.
+func (d *Draft) compactedBelow(at *archivepb.Position, reported int64) int64 {
+	if p := d.partitions[at.Key.ID()]; len(p.GetCurrent()) > 0 && p.Current[0].FirstPoint <= d.newestPoint() {
+		reported = max(reported, p.Position.GetCompactedBelow())
+	}
+	if below := min(reported, at.End); below > at.Start {
+		return below
+	}
+	return 0
 }
 
 // TakeOver retires the current log of every partition, so that each needs a new base. Older points are not affected.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -30,6 +32,29 @@ func EncodeMetadata(s *metapb.Snapshot) ([]byte, error) {
 		out.Topics = append(out.Topics, topic)
 	}
 	return metapb.Marshal(out)
+}
+
+// TopicDefaultsNode is the node ID of the entry in a metadata object's BrokerConfigs that holds the topic defaults.
+// They have no field of their own, because an older release rejects metadata with an unknown field.
+const TopicDefaultsNode = -2
+
+// SetTopicDefaults records the values, by topic key, that topics without a setting of their own have.
+func SetTopicDefaults(s *metapb.Snapshot, defaults map[string]string) {
+	entry := &metapb.BrokerConfigs{NodeId: TopicDefaultsNode}
+	for _, key := range slices.Sorted(maps.Keys(defaults)) {
+		entry.Configs = append(entry.Configs, &metapb.Config{Key: key, Value: defaults[key]})
+	}
+	s.BrokerConfigs = slices.Insert(s.BrokerConfigs, 0, entry)
+}
+
+// TopicDefaults returns what SetTopicDefaults has recorded, by key. It returns nil for the metadata of older releases.
+func TopicDefaults(s *metapb.Snapshot) []*metapb.Config {
+	for _, entry := range s.BrokerConfigs {
+		if entry.NodeId == TopicDefaultsNode {
+			return entry.Configs
+		}
+	}
+	return nil
 }
 
 // PutMetadata writes the result of EncodeMetadata under a new name.

@@ -103,6 +103,18 @@ func (c *Config) resolveTopic(overrides map[string]string) Topic {
 	}
 }
 
+// CleanupDefaults returns the settings that decide which records are removed, as a topic without overrides has them.
+func (c *Config) CleanupDefaults() map[string]string {
+	defaults := map[string]string{}
+	for _, key := range []string{
+		"cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms",
+		"max.compaction.lag.ms",
+	} {
+		defaults[key], _ = c.topicValue(key, nil)
+	}
+	return defaults
+}
+
 // OffsetsTopic returns the configuration with which __consumer_offsets is created, as Kafka creates it.
 func (c *Config) OffsetsTopic() map[string]string {
 	return map[string]string{

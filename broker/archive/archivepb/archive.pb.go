@@ -631,17 +631,19 @@ func (x *Span) GetLastPoint() uint64 {
 
 // Position is the state of a partition at a point.
 type Position struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Start         int64                  `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`                                // log start offset
-	End           int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`                                    // high watermark
-	EndEpoch      int32                  `protobuf:"varint,4,opt,name=end_epoch,json=endEpoch,proto3" json:"end_epoch,omitempty"`          // leader epoch of offset end-1
-	LeaderEpoch   int32                  `protobuf:"varint,5,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"` // of the partition
-	Excluded      bool                   `protobuf:"varint,6,opt,name=excluded,proto3" json:"excluded,omitempty"`                          // its topic is not archived; start equals end
-	Incomplete    bool                   `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                      // the archive may lack records that the partition had at the point
-	KnownEnd      int64                  `protobuf:"varint,8,opt,name=known_end,json=knownEnd,proto3" json:"known_end,omitempty"`          // if incomplete: the highest end that a leader had reported
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Key         *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Start       int64                  `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`                                // log start offset
+	End         int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`                                    // high watermark
+	EndEpoch    int32                  `protobuf:"varint,4,opt,name=end_epoch,json=endEpoch,proto3" json:"end_epoch,omitempty"`          // leader epoch of offset end-1
+	LeaderEpoch int32                  `protobuf:"varint,5,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"` // of the partition
+	Excluded    bool                   `protobuf:"varint,6,opt,name=excluded,proto3" json:"excluded,omitempty"`                          // its topic is not archived; start equals end
+	Incomplete  bool                   `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                      // the archive may lack records that the partition had at the point
+	KnownEnd    int64                  `protobuf:"varint,8,opt,name=known_end,json=knownEnd,proto3" json:"known_end,omitempty"`          // if incomplete: the highest end that a leader had reported
+	// Compaction had removed the obsolete records below this offset. The packs may still have them.
+	CompactedBelow int64 `protobuf:"varint,20,opt,name=compacted_below,json=compactedBelow,proto3" json:"compacted_below,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Position) Reset() {
@@ -726,6 +728,13 @@ func (x *Position) GetIncomplete() bool {
 func (x *Position) GetKnownEnd() int64 {
 	if x != nil {
 		return x.KnownEnd
+	}
+	return 0
+}
+
+func (x *Position) GetCompactedBelow() int64 {
+	if x != nil {
+		return x.CompactedBelow
 	}
 	return 0
 }
@@ -2211,7 +2220,7 @@ const file_archive_proto_rawDesc = "" +
 	"\vfirst_point\x18\x05 \x01(\x04R\n" +
 	"firstPoint\x12\x1d\n" +
 	"\n" +
-	"last_point\x18\x06 \x01(\x04R\tlastPoint\"\xf6\x01\n" +
+	"last_point\x18\x06 \x01(\x04R\tlastPoint\"\x9f\x02\n" +
 	"\bPosition\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x03R\x05start\x12\x10\n" +
@@ -2222,7 +2231,8 @@ const file_archive_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\a \x01(\bR\n" +
 	"incomplete\x12\x1b\n" +
-	"\tknown_end\x18\b \x01(\x03R\bknownEnd\"\xf7\x03\n" +
+	"\tknown_end\x18\b \x01(\x03R\bknownEnd\x12'\n" +
+	"\x0fcompacted_below\x18\x14 \x01(\x03R\x0ecompactedBelow\"\xf7\x03\n" +
 	"\tPartition\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x122\n" +
 	"\acurrent\x18\x02 \x03(\v2\x18.chronik.archive.v1.SpanR\acurrent\x122\n" +

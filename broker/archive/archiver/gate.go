@@ -94,7 +94,7 @@ func (k *gateKeeper) open(r *archiverpb.OpenGate) *archiverpb.Report {
 			if old, known := previous[id]; !known || old != p {
 				report.Moved = append(report.Moved, &archivepb.Position{
 					Key: archivepb.NewKey(id), Start: p.Start, End: p.End, EndEpoch: p.EndEpoch,
-					LeaderEpoch: p.LeaderEpoch,
+					LeaderEpoch: p.LeaderEpoch, CompactedBelow: p.CompactedBelow,
 				})
 			}
 		})

@@ -260,7 +260,7 @@ func (p *pointTaker) assembleLocked(image *metadata.Image) (all positions, missi
 			position := archivepb.Position{
 				Start: reported.GetStart(), End: reported.GetEnd(), EndEpoch: reported.GetEndEpoch(),
 				LeaderEpoch: max(reported.GetLeaderEpoch(), assigned.LeaderEpoch), Excluded: excluded,
-				Incomplete: !known,
+				Incomplete: !known, CompactedBelow: reported.GetCompactedBelow(),
 			}
 			if !known && !excluded {
 				missing = describeMissing(t, i)
@@ -269,6 +269,7 @@ func (p *pointTaker) assembleLocked(image *metadata.Image) (all positions, missi
 				all[id] = &archivepb.Position{
 					Key: archivepb.NewKey(id), Start: position.Start, End: position.End, EndEpoch: position.EndEpoch,
 					LeaderEpoch: position.LeaderEpoch, Excluded: excluded, Incomplete: !known,
+					CompactedBelow: position.CompactedBelow,
 				}
 			}
 		}
@@ -286,7 +287,8 @@ func isLeaderlessForGood(image *metadata.Image, p *metadata.Partition) bool {
 
 func isSamePosition(a, b *archivepb.Position) bool {
 	return a != nil && a.Start == b.Start && a.End == b.End && a.EndEpoch == b.EndEpoch &&
-		a.LeaderEpoch == b.LeaderEpoch && a.Excluded == b.Excluded && a.Incomplete == b.Incomplete
+		a.LeaderEpoch == b.LeaderEpoch && a.Excluded == b.Excluded && a.Incomplete == b.Incomplete &&
+		a.CompactedBelow == b.CompactedBelow
 }
 
 func describeMissing(t *metadata.Topic, index int) string {
@@ -305,6 +307,8 @@ func (p *pointTaker) encodeMetadataLocked(image *metadata.Image) error {
 	snapshot.Topics = slices.DeleteFunc(snapshot.Topics, func(t *metapb.Topic) bool {
 		return !isPartOfPoints(image.TopicsByID[[16]byte(t.Id)])
 	})
+	settings := p.Config().WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], image.BrokerConfigs[p.NodeID])
+	archive.SetTopicDefaults(snapshot, settings.CleanupDefaults())
 	content, err := archive.EncodeMetadata(snapshot)
 	if err != nil {
 		return err

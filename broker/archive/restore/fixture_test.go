@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
@@ -41,6 +42,8 @@ type source struct {
 	logs     map[string]*sourceLog
 	epoch    int32
 	now      time.Time
+	// Each manifest adds elapsed to the running time, and requests window.
+	elapsed, window time.Duration
 }
 
 type sourceLog struct {
@@ -63,7 +66,7 @@ func newSource(t *testing.T, topics ...string) *source {
 	s := &source{
 		t: t, store: store.NewMemory(), draft: archive.NewDraft(archive.NewCatalog(), archive.NewWriterID()), epoch: 3,
 		metadata: &metapb.Snapshot{Format: metapb.Format, ClusterId: "lost"}, logs: map[string]*sourceLog{},
-		now: firstPointTime,
+		now: firstPointTime, elapsed: time.Second, window: time.Hour,
 	}
 	for i, name := range append(topics, offsetsTopic, metadata.TransactionTopic) {
 		l := &sourceLog{id: ident.TopicPartition{TopicID: [16]byte{byte(i + 1)}}, run: archive.NewRun()}
@@ -73,6 +76,7 @@ func newSource(t *testing.T, topics ...string) *source {
 			Partitions: []*metapb.Partition{{Replicas: []int32{1, 2, 3}}},
 		})
 	}
+	archive.SetTopicDefaults(s.metadata, config.New().CleanupDefaults())
 	return s
 }
 
@@ -155,7 +159,7 @@ func (s *source) point() uint64 {
 	}
 	reference := must(archive.PutMetadata(ctx, s.store, writer, must(archive.EncodeMetadata(s.metadata))))
 	point := s.draft.AddPoint(s.now, reference, positions)
-	sealed := must(s.draft.Seal("lost", time.Second, time.Hour))
+	sealed := must(s.draft.Seal("lost", s.elapsed, s.window))
 	must(0, s.store.Put(ctx, sealed.Reference.Name, sealed.Data))
 	s.draft.Commit(sealed)
 	s.now = s.now.Add(time.Second)

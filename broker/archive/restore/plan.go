@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -111,7 +112,7 @@ func newPlan(a *archive.Archive, s *archive.Snapshot, source metadata.RestoreSou
 		cut.End = source.CutOffset
 	}
 	for _, c := range s.Metadata.BrokerConfigs {
-		if c.NodeId != metadata.DefaultBroker && names == nil {
+		if c.NodeId >= 0 && names == nil {
 			p.NodeConfigs = append(p.NodeConfigs, c.NodeId)
 		}
 	}
@@ -157,11 +158,13 @@ func (p *Plan) ClusterTopicID(t *Topic) [16]byte {
 }
 
 // CreateTopic returns the command that creates a fed topic with the given ID and replicas. Its replicas then fill
-// themselves. If id is not that of the archived topic, the batches get other producer IDs.
-func (p *Plan) CreateTopic(t *Topic, id [16]byte, assignment [][]int32) *metapb.CreateTopic {
+// themselves. If id is not that of the archived topic, the batches get other producer IDs. cluster has
+// the defaults of the cluster that gets the topic.
+func (p *Plan) CreateTopic(t *Topic, id [16]byte, assignment [][]int32, cluster *config.Config) *metapb.CreateTopic {
 	c := &metapb.CreateTopic{
-		Name: t.Name, Id: id[:], Internal: t.Internal, Configs: t.configs,
-		Feed: &metapb.Feed{Source: p.Source.Encode(), SourceId: t.ID[:]},
+		Name: t.Name, Id: id[:], Internal: t.Internal,
+		Configs: slices.Concat(t.configs, p.InheritedSettings(t, cluster)),
+		Feed:    &metapb.Feed{Source: p.Source.Encode(), SourceId: t.ID[:]},
 	}
 	for _, replicas := range assignment {
 		c.Partitions = append(c.Partitions, &metapb.Assignment{Replicas: replicas})

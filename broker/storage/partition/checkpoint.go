@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"chronik.dev/chronik/broker/storage/compaction"
 	"chronik.dev/chronik/broker/storage/logdir"
@@ -25,6 +26,8 @@ type diskState struct {
 	segmentsRewritten bool
 	cleanedTo         int64             // the log before this offset has been compacted since it was opened
 	tombstoneExpiry   compaction.Expiry // as of the last compaction
+	// compactedBelow is like cleanedTo, but includes a run that has not finished. It may be read without ioMu.
+	compactedBelow atomic.Int64
 
 	sums       logdir.Sums
 	staleSums  bool   // chronik.sums has entries for files that were replaced

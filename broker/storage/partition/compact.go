@@ -25,6 +25,9 @@ type CompactOptions struct {
 	Pace func(bytes int) error
 	// Done is called after a run that found work to do and completed it. It may be nil.
 	Done func(CompactResult)
+
+	// below, unless it is 0, makes the run clean exactly the records below this offset, whatever the settings say.
+	below int64
 }
 
 // CompactResult describes a completed run of the cleaner.
@@ -67,7 +70,7 @@ var errLogChanged = errors.New("the log changed during compaction")
 // nothing until the next checkpoint.
 func (l *Log) Compact(o CompactOptions) error {
 	cfg := l.cfg.Load()
-	if !cfg.Compact {
+	if !cfg.Compact && o.below == 0 {
 		return nil
 	}
 	l.cleanerMu.Lock()
@@ -160,7 +163,10 @@ func (c *compactionRun) selectSegments() error {
 		if next > limit || !slices.Contains(checkpointed.Segments[:len(checkpointed.Segments)-1], segmentStateOf(s)) {
 			break
 		}
-		if c.cfg.MinCompactionLagMs > 0 {
+		if c.below > 0 && s.BaseOffset() >= c.below {
+			break
+		}
+		if c.cfg.MinCompactionLagMs > 0 && c.below == 0 {
 			// min.compaction.lag.ms protects recent records. An unreadable segment also ends the selection.
 			if newest, _, err := s.MaxTimestamp(); err != nil || newest > c.Now-c.cfg.MinCompactionLagMs {
 				break
@@ -185,7 +191,7 @@ func (c *compactionRun) selectSegments() error {
 	}
 	// Cleaning is due when the dirty share exceeds min.cleanable.dirty.ratio or max.compaction.lag.ms has passed.
 	due := dirty > 0 && oldest < c.Now-c.cfg.MaxCompactionLagMs
-	if due || float64(dirty) > c.cfg.MinDirtyRatio*float64(total) {
+	if c.below > 0 || due || float64(dirty) > c.cfg.MinDirtyRatio*float64(total) {
 		return nil
 	}
 	// A tombstone contains the key, so max.compaction.lag.ms also requires its removal from an idle log. A run for that
@@ -207,6 +213,8 @@ func (c *compactionRun) run() error {
 	}
 	c.result.First, c.result.End = c.segs[0].BaseOffset(), through
 	l := c.l
+	// From here on records disappear, also if the run does not finish.
+	l.compactedBelow.Store(max(l.compactedBelow.Load(), through))
 	l.mu.Lock()
 	// The last batch of each producer stays, so that its epoch and sequence can be rebuilt from the log.
 	retained := l.producers.LastBatchOffsets()
@@ -241,6 +249,9 @@ func (c *compactionRun) run() error {
 // full. through is the offset at which the table's coverage ends, and last is the last offset of the last batch read.
 func (c *compactionRun) buildKeyTable() (keys *compaction.OffsetMap, through, last int64, err error) {
 	through, last = c.segs[len(c.segs)-1].next, -1
+	if c.below > 0 {
+		through = min(through, c.below)
+	}
 	from := max(c.firstDirty, c.segs[0].BaseOffset())
 	size := c.KeyTableBytes
 	if size == 0 {
@@ -265,7 +276,7 @@ func (c *compactionRun) buildKeyTable() (keys *compaction.OffsetMap, through, la
 				return nil
 			}
 			return batch.Records(raw, decompressLimit, func(r batch.Record) error {
-				if r.Key != nil && r.Offset >= from && !keys.Put(r.Key, r.Offset) {
+				if r.Key != nil && r.Offset >= from && r.Offset < through && !keys.Put(r.Key, r.Offset) {
 					through = r.Offset
 					return errKeyTableFull
 				}

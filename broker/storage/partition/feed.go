@@ -39,6 +39,30 @@ func (l *Log) FeedStart(offset int64, leaderEpoch int32) error {
 	return <-synced
 }
 
+// CompactFed makes one step towards compacting a completely fed log below an offset, as its source had been, whatever
+// the log's settings are. Until it reports done, the caller must take a checkpoint and call it again.
+func (l *Log) CompactFed(below int64, o CompactOptions) (done bool, err error) {
+	l.ioMu.Lock()
+	cleanedTo := l.cleanedTo
+	l.ioMu.Unlock()
+	l.mu.Lock()
+	err = l.checkWritableLocked()
+	o.below = min(below, l.logEnd)
+	done = o.below <= max(cleanedTo, l.logStart)
+	// Only closed segments are compacted, and a checkpoint lists a segment as closed once its roll is durable.
+	if err == nil && !done && l.active.base < o.below {
+		l.rollLocked(l.cfg.Load())
+		for rolled := l.enqueuedLSN; l.failure == nil && l.completedLSN < min(rolled, l.enqueuedLSN); {
+			l.cond.Wait()
+		}
+	}
+	l.mu.Unlock()
+	if err != nil || done {
+		return done, err
+	}
+	return false, l.Compact(o)
+}
+
 // followFeed makes a fed log a follower. The takeover begins a later epoch, which fences a feeder that is still
 // running.
 func (l *Log) followFeed(leaderEpoch int32) error {

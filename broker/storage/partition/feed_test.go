@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"chronik.dev/chronik/broker/storage/batch"
@@ -77,5 +78,28 @@ func TestFedProducerSkipsItsSequenceOnce(t *testing.T) {
 		if a, err := r.append(l, step.raw); !errors.Is(err, step.want) || a.Duplicate != step.duplicate {
 			t.Errorf("%s: duplicate %v, %v", step.name, a.Duplicate, err)
 		}
+	}
+}
+
+// A fed log is compacted exactly below the offset, also inside a batch, with a key table that needs several runs, and
+// with settings that would not compact it.
+func TestCompactFed(t *testing.T) {
+	r, l := newFedLog(t)
+	b := batch.NewBuilder(batch.None)
+	for _, key := range "abcabcab" {
+		b.Append(r.now, []byte{byte(key)}, []byte{byte(key)}, nil)
+	}
+	raw, err := b.Bytes(0, -1, -1, -1, -1)
+	if err = errors.Join(err, feedBatch(l, raw, 0)); err != nil {
+		t.Fatal(err)
+	}
+	for runs, done := 0, false; !done; runs++ {
+		if done, err = l.CompactFed(7, CompactOptions{Now: r.now, KeyTableBytes: 3 * 24}); err != nil || runs > 10 {
+			t.Fatalf("run %d: %v", runs, err)
+		}
+		r.durableCheckpoint(l)
+	}
+	if got := strings.Join(readValues(t, l), " "); got != "4:b 5:c 6:a 7:b" {
+		t.Errorf("the log has %q", got)
 	}
 }

@@ -86,6 +86,8 @@ type Position struct {
 	Start, End  int64
 	EndEpoch    int32 // the leader epoch of offset End-1; 0 if the log is empty
 	LeaderEpoch int32
+	// CompactedBelow is the offset below which this replica has been compacted since it was opened.
+	CompactedBelow int64
 }
 
 // PositionAtGate returns the position that a leader had when the gate last closed. ok is false if the log does not
@@ -95,6 +97,7 @@ func (l *Log) PositionAtGate() (p Position, ok bool) {
 	defer l.mu.Unlock()
 	l.noteGateLocked()
 	p = Position{Start: l.gatedStart, End: min(l.gatedEnd, l.highWatermark), LeaderEpoch: l.leaderEpoch}
+	p.CompactedBelow = min(l.compactedBelow.Load(), p.End)
 	if p.Start < p.End {
 		p.EndEpoch = logstate.EpochAt(l.keptEpochsLocked(), p.End-1)
 	}

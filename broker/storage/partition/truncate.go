@@ -129,6 +129,7 @@ func (l *Log) truncateFiles(offset int64) error {
 	err = errors.Join(err, l.sums.Truncate(segment.Log, last.BaseOffset(), last.Size()),
 		logdir.UpdateTxnIndexes(l.env.FS, l.dir, kept, since, p.Aborted(newEnd), &l.sums))
 	p.DropAborted(newEnd)
+	l.compactedBelow.Store(min(l.compactedBelow.Load(), newEnd))
 	l.cleanedTo, l.segmentsRewritten = min(l.cleanedTo, newEnd), true
 	l.mu.Lock()
 	l.invalidateTxnIndexesLocked()
