@@ -208,7 +208,7 @@ func newBroker(o Options, dir *datadir.Dir, started time.Time) *Broker {
 			nodeEnv: env, life: life, meta: meta, logs: logs, leaders: leaders, clock: clock, txns: txns,
 			refreshes: make(chan chan struct{}),
 		},
-		restorer:          newRestorer(meta, logs, storage, o.Restore),
+		restorer:          newRestorer(meta, logs, storage, o),
 		processConditions: o.Conditions,
 		explain:           o.Explain,
 	}

@@ -38,7 +38,7 @@ type diskSpace struct {
 // spaceCheckBytes is how many bytes may be accepted between two checks, each of which costs a system call.
 const spaceCheckBytes = 1 << 20
 
-// newDiskSpace watches the disk of the data directory. pending is not called before the logs are open.
+// newDiskSpace watches the disk of the data directory.
 func newDiskSpace(env *nodeEnv, pending func() int64) *diskSpace {
 	dir := env.dir.Path()
 	total, err := vfs.DiskSize(dir)
@@ -69,6 +69,12 @@ const maxLowSpaceBytes = 10 << 30
 func (s *diskSpace) isLow() bool {
 	free, err := s.free()
 	return s.full.Load() || (err == nil && free < s.lowBelow+s.pending())
+}
+
+// spare returns how many more bytes the disk takes until only floor is free. ok is false if that is unknown.
+func (s *diskSpace) spare(floor int64) (bytes int64, ok bool) {
+	free, err := s.free()
+	return free - s.pending() - floor, err == nil
 }
 
 // setPeerFull records what another node has reported about its disk.

@@ -44,8 +44,13 @@ type localStorage struct {
 	checkpointCount  atomic.Uint64
 }
 
-// unflushedBytes returns how many accepted bytes are in tail memory.
-func (s *localStorage) unflushedBytes() int64 { return s.env.Pool.Used() }
+// unflushedBytes returns how many accepted bytes are in tail memory. It is 0 before the logs are opened.
+func (s *localStorage) unflushedBytes() int64 {
+	if s.env == nil || s.env.Pool == nil {
+		return 0
+	}
+	return s.env.Pool.Used()
+}
 
 // waitForWALSpace waits while the WAL is at its size limit, until a checkpoint frees space. A draining node does not
 // wait.

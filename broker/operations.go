@@ -25,6 +25,7 @@ func (b *Broker) operationHandlers() map[string]operationHandler {
 		operation.UndeleteGroup:   typedOperation(b.undeleteGroup),
 		operation.PurgeTopic:      typedOperation(b.purgeTopics),
 		operation.RestoreTopic:    typedOperation(b.restoreTopic),
+		operation.CheckRoom:       typedOperation(b.checkRestoreRoom),
 		operation.RestoreStatus:   typedOperation(b.restoreStatus),
 		operation.FinishRestore:   typedOperation(b.finishRestore),
 		operation.CancelRestore:   typedOperation(b.cancelRestore),

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,8 +32,6 @@ const (
 	maxReportedTopics = 10_000
 	// maxNamedTopics limits the topics that one message names.
 	maxNamedTopics = 10
-	// addReplicasCommand plans a higher replication factor.
-	addReplicasCommand = "chronik partition reassign plan --replicas N"
 )
 
 // restorer fills this node's replicas of fed topics from an archive, and commits the takeover when all replicas are
@@ -46,6 +45,7 @@ type restorer struct {
 	storage *localStorage
 	space   *diskSpace
 	options *RestoreOptions // nil if the node was started without any
+	own     store.Store     // ArchiveOptions.Store
 
 	// prepare sets these fields, on the node that bootstraps the cluster.
 	prepared         *restore.Plan
@@ -55,10 +55,10 @@ type restorer struct {
 	jobs map[metadata.RestoreSource]*restoreJob
 }
 
-func newRestorer(meta *metaClient, logs *logTable, storage *localStorage, options *RestoreOptions) *restorer {
+func newRestorer(meta *metaClient, logs *logTable, storage *localStorage, o Options) *restorer {
 	return &restorer{
 		nodeEnv: meta.nodeEnv, life: meta.life, meta: meta, logs: logs, storage: storage, space: storage.space,
-		options: options, jobs: map[metadata.RestoreSource]*restoreJob{},
+		options: o.Restore, own: o.Archive.Store, jobs: map[metadata.RestoreSource]*restoreJob{},
 	}
 }
 
@@ -136,6 +136,9 @@ func (j *restoreJob) run(ctx context.Context) {
 		case err == nil:
 			_ = j.meta.rounds.awaitNext(ctx, round) // the loop ends with ctx
 		case image.Restore != nil && (isFatalToRestore(err) || j.failsFast()):
+			if j.space.full.Load() && !errors.Is(err, ErrNoRoom) {
+				err = fmt.Errorf("%w: %w", ErrNoRoom, err)
+			}
 			j.life.fail(&RestoreError{URL: j.url(), HasBegun: true, Err: err})
 			return
 		default:
@@ -179,6 +182,9 @@ var ErrStoreSettings = errors.New("cannot use the archive")
 
 // openStore opens the store at a URL with this node's keys.
 func (r *restorer) openStore(url string, readOnly bool, retry restore.Retry) (store.Store, error) {
+	if r.own != nil && url == r.static.ArchiveURL() {
+		return restore.WithRetry(r.own, retry), nil
+	}
 	s, err := store.Open(url, store.Options{KeyFile: r.static.ArchiveKeyFile(), ReadOnly: readOnly, FS: r.fs})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStoreSettings, err)
@@ -230,8 +236,8 @@ func unfilledNodes(image *metadata.Image, topics ...*metadata.Topic) (nodes []in
 func (j *restoreJob) advanceTopics(ctx context.Context, image *metadata.Image) error {
 	topics := j.fedTopics(image)
 	err := j.fill(ctx, image, topics)
-	// A full disk is not waited out, because the restore would keep it full and producers would be rejected.
-	if err != nil && ctx.Err() == nil && (isFatalToRestore(err) || j.space.full.Load()) {
+	// A lack of space is not waited out, because the restore would take whatever is freed for the producers.
+	if err != nil && ctx.Err() == nil && (isFatalToRestore(err) || errors.Is(err, ErrNoRoom) || j.space.full.Load()) {
 		j.logger.Error("cannot restore a topic", "point", j.source.Point, "error", err)
 		return j.report(ctx, image, topics, fmt.Sprintf("node %d: %.2000v", j.nodeID, err))
 	} else if err != nil {
@@ -294,14 +300,20 @@ func (j *restoreJob) fill(ctx context.Context, image *metadata.Image, topics []*
 	j.mu.Lock()
 	j.progress, j.began = progress, time.Now()
 	j.mu.Unlock()
-	err := j.plan.Fill(ctx, targets, restore.FillOptions{Progress: progress, Admit: func(bytes int) error {
-		if err := j.space.admit(bytes); err != nil {
+	checkRoom, begin := j.checkClusterRoom, j.checkClusterRoom
+	if image.Restore == nil {
+		checkRoom, begin = j.checkTopicRoom, func(bytes int64) error { return j.admitTopic(bytes, j) }
+	}
+	admit := func(bytes int) error {
+		// Producers and other processes use the disk too, so the first check is not enough.
+		if err := cmp.Or(checkRoom(int64(bytes)), j.space.admit(bytes)); err != nil {
 			return err
 		}
 		return j.storage.waitForWALSpace()
-	}})
+	}
+	err := j.plan.Fill(ctx, targets, restore.FillOptions{Progress: progress, Begin: begin, Admit: admit})
 	if err == nil {
-		err = j.compact(ctx, targets)
+		err = j.compact(ctx, targets, checkRoom)
 	}
 	if err != nil {
 		return err
@@ -310,10 +322,10 @@ func (j *restoreJob) fill(ctx context.Context, image *metadata.Image, topics []*
 }
 
 // compact removes from filled logs what compaction had removed from their sources before the point.
-func (j *restoreJob) compact(ctx context.Context, targets []restore.Target) error {
+func (j *restoreJob) compact(ctx context.Context, targets []restore.Target, checkRoom func(int64) error) error {
 	options := partition.CompactOptions{
 		Now: time.Now().UnixMilli(), KeyTableBytes: j.meta.Config().CleanerDedupeBytes(),
-		Pace: func(int) error { return ctx.Err() },
+		Pace: func(bytes int) error { return cmp.Or(ctx.Err(), checkRoom(int64(bytes))) },
 	}
 	for ctx.Err() == nil {
 		var unfinished []restore.Target

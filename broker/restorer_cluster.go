@@ -54,6 +54,10 @@ func (r *restorer) prepare(ctx context.Context) error {
 			URL: r.options.URL, When: r.options.When, AcceptLoss: r.options.AcceptLoss, Now: time.Now(),
 		})
 	}
+	// The share of a node with peers is not known until the replicas are placed, so it is checked before the fill.
+	if err == nil && len(r.static.Peers()) == 0 {
+		err = r.checkClusterRoom(r.prepared.RecordBytes())
+	}
 	var continuation *restore.Continuation
 	if err == nil {
 		continuation, err = r.findContinuation(ctx, r.prepared.Source, prepareRetry)
@@ -218,7 +222,8 @@ func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, to
 	}
 	if len(reduced) > 0 {
 		j.logger.Warn("these topics get fewer replicas than they had, because the cluster has too few nodes",
-			"topics", humanize.FirstFew(reduced, maxNamedTopics), "next", "add nodes, then run: "+addReplicasCommand)
+			"topics", humanize.FirstFew(reduced, maxNamedTopics),
+			"next", "add nodes, then run for each topic: chronik partition reassign plan --topic TOPIC --replicas N")
 	}
 	for i, outcome := range j.meta.commitAll(ctx, commands) {
 		if outcome.err != nil {

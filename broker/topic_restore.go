@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -30,6 +31,9 @@ func (b *Broker) restoreTopic(
 	if err != nil {
 		return result, err
 	} else if replaced != nil {
+		if _, err := b.checkReplacement(replaced); err != nil {
+			return result, err
+		}
 		result.ReplacedID = ident.Base64(replaced.ID)
 	}
 	plan, err := b.planTopicRestore(ctx, args)
@@ -47,7 +51,6 @@ func (b *Broker) restoreTopic(
 		result.Description = append(result.Description, "the topic had other defaults than this cluster has, and gets "+
 			"them as its own settings: "+restore.FormatSettings(inherited))
 	}
-	result.Replicas = min(source.Replicas, image.UsableBrokers())
 	if args.Groups {
 		offsets, err := plan.GroupOffsets(ctx)
 		if err != nil {
@@ -66,14 +69,14 @@ func (b *Broker) restoreTopic(
 				"command with the same point, or discard it with 'chronik topic restore %[1]s --cancel --apply'",
 				args.Name)
 		}
-		result.ID = ident.Base64(t.ID)
+		result.ID, result.Replicas = ident.Base64(t.ID), len(t.Partitions[0].Replicas)
 	}
-	assignment, err := metadata.PlaceReplicas(image, len(source.Partitions), result.Replicas)
-	if err != nil {
-		return result, errorf(kerr.InvalidReplicationFactor, "%v", err)
-	}
-	if !apply || result.ID != "" {
+	if result.ID != "" {
 		return result, nil
+	}
+	assignment, err := b.placeRestoredTopic(source, args.Name, &result)
+	if err != nil || !apply {
+		return result, err
 	}
 	command := plan.CreateTopic(source, id, assignment, settings)
 	command.Name, command.Hidden, result.ID = args.Name, true, ident.Base64(id)
@@ -81,6 +84,50 @@ func (b *Broker) restoreTopic(
 		b.logger.Info("the restore of a topic begins", "topic", args.Topic, "as", args.Name, "point", plan.Point)
 	}
 	return result, err
+}
+
+// placeRestoredTopic assigns the replicas of a topic that is about to be restored, and describes them in result. Like a
+// new topic it gets replicas on nodes that are down if the others are too few, so that it keeps its replication factor.
+func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *operation.RestorePlan) ([][]int32, error) {
+	image := b.Image()
+	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(image.Brokers)), image.IsCordoned)
+	result.Replicas = min(t.Replicas, max(len(nodes), 1))
+	assignment, err := metadata.PlaceReplicas(image, len(t.Partitions), result.Replicas)
+	if err != nil {
+		return nil, errorf(kerr.InvalidReplicationFactor, "%v", err)
+	}
+	if result.Replicas < t.Replicas {
+		result.Description = append(result.Description, fmt.Sprintf("the topic had %d replicas, but only %s can take "+
+			"one; when there are more nodes, run: chronik partition reassign plan --topic %s --replicas %[1]d",
+			t.Replicas, humanize.Count(len(nodes), "node"), name))
+	}
+	result.NodeBytes = map[int32]int64{}
+	var down []int32
+	fewestLive := result.Replicas
+	for i, replicas := range assignment {
+		live := 0
+		for _, node := range replicas {
+			result.NodeBytes[node] += t.Partitions[i].Bytes
+			if !image.Brokers[node].Fenced {
+				live++
+			} else if !slices.Contains(down, node) {
+				down = append(down, node)
+			}
+		}
+		fewestLive = min(fewestLive, live)
+	}
+	slices.Sort(down)
+	// The takeover waits for as many filled replicas as a producer would need.
+	if needed := min(int(b.Config().Topic(t.Settings()).MinInsyncReplicas), result.Replicas); fewestLive < needed {
+		return nil, errorf(kerr.PolicyViolation, "the topic needs %d live replicas (min.insync.replicas) and would "+
+			"have %d; start the nodes %v, or remove those that are lost with 'chronik cluster remove-node'", needed,
+			fewestLive, down)
+	}
+	for _, node := range down {
+		result.Description = append(result.Description, fmt.Sprintf("node %d is down, so its disk space is unknown; "+
+			"it copies its replicas (%s) when it is back", node, humanize.Size(result.NodeBytes[node])))
+	}
+	return assignment, nil
 }
 
 // planTopicRestore reads the plan from the archive. A client can name only archives that the node's settings list, so
@@ -149,6 +196,9 @@ func (b *Broker) restoreStatus(_ context.Context, args operation.Reveal, _ bool)
 	t, err := findHiddenTopic(image, args.ID)
 	if err != nil || t.Feed == nil {
 		return operation.FillProgress{Ready: true}, err
+	}
+	if hasLostPartition(image, t) {
+		return operation.FillProgress{Failure: lostPartitionReason}, nil
 	}
 	own := b.restorer.progressOf(t.Feed.Source)
 	return operation.FillProgress{

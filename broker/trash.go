@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,10 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"chronik.dev/chronik/broker/archive/archiver"
-	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
-	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -28,6 +27,8 @@ const (
 	minTrashPartitions = 1000
 	// retentionPause is how long retention and offset expiry leave a topic alone after it was undeleted or restored.
 	retentionPause = 24 * time.Hour
+	// lostPartitionReason explains hasLostPartition.
+	lostPartitionReason = "all nodes with a replica of one of its partitions were removed"
 )
 
 // trash decides which deleted topics are kept, and purges them when they expire or when their space is needed.
@@ -72,39 +73,6 @@ func (m *metaClient) isHidden(id [16]byte) bool {
 // isRecentlyRevealed reports whether a topic was undeleted or restored less than retentionPause ago.
 func isRecentlyRevealed(t *metadata.Topic, nowMs int64) bool {
 	return t != nil && t.RevealedMS != 0 && nowMs < t.RevealedMS+retentionPause.Milliseconds()
-}
-
-// retentionOf returns how long the trash would keep a topic that is deleted now.
-func (tr *trash) retentionOf(t *metadata.Topic) operation.Retention {
-	keepMs := tr.meta.undeleteMs(t.Name, t.Configs)
-	switch {
-	case tr.meta.Image().Features[metadata.BackupVersion] == 0:
-		return operation.Retention{Reason: "the feature " + metadata.BackupVersion + " is not finalized"}
-	case keepMs == 0:
-		return operation.Retention{Reason: config.UndeleteMs + " is 0"}
-	}
-	low := tr.space.isLow()
-	for index, p := range t.Partitions {
-		// Deleting a topic is one way to get rid of damage that no other replica can repair.
-		entry := tr.logs.entry(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
-		if len(p.Replicas) == 1 && (entry.state == logOffline || (entry.log != nil && entry.log.Err() != nil)) {
-			return operation.Retention{Reason: fmt.Sprintf("the only replica of partition %d is offline", index)}
-		}
-		for _, node := range p.Replicas {
-			if tr.space.isFull(node) || (low && node == tr.nodeID) {
-				return operation.Retention{Reason: fmt.Sprintf("the disk of node %d has no room to keep it", node)}
-			}
-		}
-	}
-	return operation.Retention{KeepMS: keepMs}
-}
-
-// deletionCommand returns the command that deletes a visible topic.
-func (tr *trash) deletionCommand(t *metadata.Topic) proto.Message {
-	if keepMs := tr.retentionOf(t).KeepMS; keepMs > 0 {
-		return &metapb.HideTopic{Id: t.ID[:], KeepMs: keepMs}
-	}
-	return &metapb.DeleteTopic{Id: t.ID[:]}
 }
 
 // ageMs returns how long the cluster has run since a topic went to the trash.
@@ -175,7 +143,7 @@ func (tr *trash) round(now time.Time) error {
 	if status := tr.meta.raft.Status(); status.Leader != status.MemberID {
 		return nil
 	}
-	limit, aged := max(minTrashPartitions, image.PeakPartitions), []*metapb.TrashAge(nil)
+	limit, aged := trashPartitionLimit(image), []*metapb.TrashAge(nil)
 	var expired []proto.Message
 	for _, t := range topics {
 		var err error
@@ -186,7 +154,7 @@ func (tr *trash) round(now time.Time) error {
 		case partitions > limit:
 			err = tr.purgeEarly(ctx, t, fmt.Sprintf("the trash holds at most %d partitions", limit))
 		case hasLostPartition(image, t):
-			err = tr.purgeEarly(ctx, t, "all nodes with a replica of one of its partitions were removed")
+			err = tr.purgeEarly(ctx, t, lostPartitionReason)
 		default:
 			if age-t.Hidden.AgeMS >= trashAgeStep.Milliseconds() {
 				aged = append(aged, &metapb.TrashAge{Id: t.ID[:], HiddenIndex: t.Hidden.Index, AgeMs: age})
@@ -210,15 +178,21 @@ func (tr *trash) round(now time.Time) error {
 	return nil
 }
 
-// freeDiskSpace purges topics with a replica on this node, oldest first, while its disk is low on space.
+// trashPartitionLimit returns how many partitions the trash holds.
+func trashPartitionLimit(image *metadata.Image) int {
+	return max(minTrashPartitions, image.PeakPartitions)
+}
+
+// freeDiskSpace purges hidden topics with a replica on this node while its disk is low on space. Unfinished restores go
+// first, because the archive still has their records. The trash follows, oldest first.
 func (tr *trash) freeDiskSpace(ctx context.Context) error {
-	for _, t := range tr.meta.Image().Trash() {
+	image := tr.meta.Image()
+	restoring := slices.DeleteFunc(slices.Collect(maps.Values(image.HiddenTopics)), (*metadata.Topic).InTrash)
+	for _, t := range append(restoring, image.Trash()...) {
 		if !tr.space.isLow() {
 			return nil
 		}
-		if !slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
-			return slices.Contains(p.Replicas, tr.nodeID)
-		}) {
+		if !hasReplicaOn(t, tr.nodeID) {
 			continue
 		}
 		// The files of a dropped partition stay until the next checkpoint, and may be all the space that is needed.
@@ -238,13 +212,18 @@ func (tr *trash) freeDiskSpace(ctx context.Context) error {
 	return nil
 }
 
-// purgeEarly purges a topic before it expires, and records an incident.
+// purgeEarly purges a hidden topic before its time. For a topic in the trash, it records an incident.
 func (tr *trash) purgeEarly(ctx context.Context, t *metadata.Topic, reason string) error {
 	result, err := tr.meta.commitAndReconcile(ctx, purgeCommand(t))
 	if isNoLongerInTrash(result) {
 		return nil
 	} else if err != nil {
 		return err
+	}
+	if !t.InTrash() {
+		tr.logger.Warn("the restore of a topic is discarded", "topic", t.Hidden.Name, "cause", reason,
+			"next", "free disk space, and run chronik topic restore again")
+		return nil
 	}
 	tr.incidents.report(partition.Incident{
 		Class: "trash-purged", Partition: t.Hidden.Name, Next: "chronik undelete",
@@ -268,5 +247,11 @@ func isNoLongerInTrash(r metadata.Result) bool {
 func hasLostPartition(image *metadata.Image, t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
 		return !slices.ContainsFunc(p.Replicas, func(node int32) bool { return image.Brokers[node] != nil })
+	})
+}
+
+func hasReplicaOn(t *metadata.Topic, node int32) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
+		return slices.Contains(p.Replicas, node)
 	})
 }

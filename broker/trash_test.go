@@ -193,20 +193,15 @@ func TestTrashGivesWayOnALowDisk(t *testing.T) {
 	if err := b.storage.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree := func(room int64) {
-		mem.SetLimit(1 << 40)
-		free, _ := mem.Free("data")
-		mem.SetLimit(1<<40 - free + room)
-	}
-	leaveFree(b.space.lowBelow - 300_000)
+	leaveFree(mem, b.space.lowBelow-300_000)
 	testenv.Eventually(t, "space to be freed", func() bool {
 		return !b.space.isLow() && b.Stats().Incidents["trash-purged"] > 0
 	})
 	if names := b.trashNames(); !slices.Equal(names, []string{"newest"}) || b.Stats().DiskFull {
 		t.Errorf("the trash has %v", names)
 	}
-	leaveFree(b.space.reserve / 2)
-	if r := b.trash.retentionOf(b.Image().Topics["live"]); !strings.Contains(r.Reason, "no room") {
+	leaveFree(mem, b.space.reserve/2)
+	if r := b.trash.remainsOf(b.Image().Topics["live"], operation.Deletion{}); !strings.Contains(r.Reason, "no room") {
 		t.Errorf("preview on a full disk: %+v", r)
 	}
 	if id := b.mustDelete(t, "live"); b.Image().TopicsByID[id] != nil {
@@ -222,6 +217,9 @@ func TestTrashPartitionLimit(t *testing.T) {
 		spec := TopicSpec{Name: name, Partitions: minTrashPartitions/3 + 1, ReplicationFactor: 1}
 		if err := b.createTopic(t.Context(), spec); err != nil {
 			t.Fatal(err)
+		}
+		if r := b.mustPreview(t, operation.Delete, name); (r.Displaces == 1) != (name == "c") {
+			t.Errorf("the deletion of %s displaces %d topics", name, r.Displaces)
 		}
 		b.mustDelete(t, name)
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
 
-	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
@@ -31,11 +30,39 @@ func findHiddenTopic(image *metadata.Image, id string) (*metadata.Topic, error) 
 	return nil, errorf(kerr.InvalidRequest, "no hidden topic has the ID %.100q: it has been revealed or purged", id)
 }
 
-func (b *Broker) previewDeletion(_ context.Context, args operation.Topics, _ bool) (operation.DeletionPreview, error) {
+// previewDeletion says what remains of the topics that an operation affects, in the trash and in the archive.
+func (b *Broker) previewDeletion(_ context.Context, d operation.Deletion, _ bool) (operation.DeletionPreview, error) {
+	known := []operation.Action{
+		operation.Delete, operation.Replace, operation.Purge, operation.Trim, operation.RemoveNode,
+	}
+	if !slices.Contains(known, d.Action) {
+		return nil, errorf(kerr.InvalidRequest, "node %d does not know the action %.100q; upgrade it", b.nodeID,
+			d.Action)
+	}
+	image := b.Image()
+	topics, trashed := affectedBy(image, d), 0
+	var archived []operation.Archived
+	if b.archiver != nil {
+		archived = b.archiver.DescribeTopics(topics)
+	}
 	preview := operation.DeletionPreview{}
-	for _, name := range args.Names {
-		if t := b.Image().Topics[name]; t != nil {
-			preview[name] = b.trash.retentionOf(t)
+	for i, t := range topics {
+		r := b.trash.remainsOf(t, d)
+		if r.NoArchive = b.archiver == nil; !r.NoArchive {
+			r.Archive = &archived[i]
+		}
+		if t.Hidden != nil {
+			r.Hidden = &b.describeHidden([]*metadata.Topic{t}).Topics[0]
+		} else if r.KeepMS > 0 {
+			trashed += len(t.Partitions)
+		}
+		preview[t.Name] = r
+	}
+	displaced := displacedBy(image, trashed)
+	for name, r := range preview {
+		if r.Hidden == nil && r.KeepMS > 0 {
+			r.Displaces = displaced
+			preview[name] = r
 		}
 	}
 	return preview, nil
@@ -103,8 +130,10 @@ func (b *Broker) revealTopic(
 		return result, err
 	}
 	if replaced != nil {
-		// A replacement can be undone even if an ordinary deletion of the topic could not.
-		keepMs := cmp.Or(b.undeleteMs(replaced.Name, replaced.Configs), config.DefaultUndeleteMs)
+		keepMs, err := b.checkReplacement(replaced)
+		if err != nil {
+			return result, err
+		}
 		command.Replace = &metapb.HideTopic{Id: replaced.ID[:], KeepMs: keepMs}
 		result.ReplacedID = ident.Base64(replaced.ID)
 	}
@@ -115,6 +144,15 @@ func (b *Broker) revealTopic(
 		b.logger.Info("topic revealed", "topic", args.Name, "id", args.ID, "replaced_id", result.ReplacedID)
 	}
 	return result, err
+}
+
+// checkReplacement returns how long the trash keeps a topic that is replaced, or an error if it cannot keep it.
+func (b *Broker) checkReplacement(t *metadata.Topic) (keepMs int64, err error) {
+	r := b.trash.remainsOf(t, operation.Deletion{Action: operation.Replace})
+	if r.KeepMS == 0 {
+		return 0, errorf(kerr.PolicyViolation, "%s", operation.NotReplaceable(t.Name, r.Reason))
+	}
+	return r.KeepMS, nil
 }
 
 // checkRevealedName checks that a hidden topic can get a name, and returns the topic that it would replace, or nil.
@@ -132,9 +170,8 @@ func checkRevealedName(image *metadata.Image, name string, replace bool) (*metad
 func (b *Broker) purgeTopics(ctx context.Context, args operation.Topics, apply bool) (operation.HiddenTopics, error) {
 	var hidden []*metadata.Topic
 	var commands []proto.Message
-	for _, t := range b.Image().TopicsByID {
+	for _, t := range affectedBy(b.Image(), operation.Deletion{Topics: args, Action: operation.Purge}) {
 		switch {
-		case !slices.Contains(args.Names, t.ClientName()):
 		case t.Internal:
 			return operation.HiddenTopics{}, errorf(kerr.InvalidTopicException, "%s is internal and cannot be deleted",
 				t.ClientName())

@@ -41,10 +41,17 @@ func guardOperation(auth *authorizer, req kmsg.Request) (kmsg.Response, func(kms
 	if r.Name != operation.PreviewDeletion || r.Apply {
 		return clusterGuard(acl.Alter, nil)(auth, req)
 	}
+	var deletion operation.Deletion
+	err := json.Unmarshal(r.Arguments, &deletion)
+	if deletion.Action != operation.Delete && deletion.Action != operation.Trim {
+		return clusterGuard(acl.Alter, nil)(auth, req)
+	}
 	// A denial is not audited, because that of the deletion itself follows.
-	var topics operation.Topics
-	if json.Unmarshal(r.Arguments, &topics) != nil || slices.ContainsFunc(topics.Names, func(name string) bool {
-		return !auth.isAllowed(acl.Delete, acl.Topic, name) && !auth.isAllowed(acl.Delete, acl.Cluster, acl.ClusterName)
+	if err != nil || slices.ContainsFunc(deletion.Names, func(name string) bool {
+		// A shorter retention deletes records too.
+		mayTrim := deletion.Action == operation.Trim && auth.isAllowed(acl.AlterConfigs, acl.Topic, name)
+		return !mayTrim && !auth.isAllowed(acl.Delete, acl.Topic, name) &&
+			!auth.isAllowed(acl.Delete, acl.Cluster, acl.ClusterName)
 	}) {
 		return &operation.Response{ErrorCode: topicDenied}, nil
 	}

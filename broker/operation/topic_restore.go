@@ -4,6 +4,7 @@ package operation
 // whose replicas fill themselves. The client waits for that and then reveals the topic.
 const (
 	RestoreTopic  = "restore-topic"  // TopicRestore, RestorePlan; it joins an equal restore that has not finished
+	CheckRoom     = "check-room"     // Needs, Room; every node responds for its own disk
 	RestoreStatus = "restore-status" // Reveal, FillProgress; every node responds for its own replicas
 	FinishRestore = "finish-restore" // Reveal, Revealed
 	CancelRestore = "cancel-restore" // Topics, HiddenTopics
@@ -26,9 +27,20 @@ type RestorePlan struct {
 	Point    uint64 `json:"point"`
 	Bytes    int64  `json:"bytes"` // of one replica
 	Replicas int    `json:"replicas"`
+	Needs
 	Revealed
 	Description []string      `json:"description"`
 	Offsets     []GroupOffset `json:"offsets,omitempty"` // only with TopicRestore.Groups
+}
+
+// Needs is the size of the replicas that a restore places on each node.
+type Needs struct {
+	NodeBytes map[int32]int64 `json:"node_bytes,omitempty"`
+}
+
+// Room says whether a node has the disk space for its part of Needs.
+type Room struct {
+	Shortage string `json:"shortage,omitempty"` // empty if it has
 }
 
 // GroupOffset is the offset that a group had committed in a partition of the restored topic.

@@ -1,11 +1,15 @@
 package operation
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // The names of the operations on the trash and on saved offsets, with their arguments and results.
 const (
-	// PreviewDeletion (Topics, DeletionPreview) is the only operation that needs DELETE on its topics instead of ALTER
-	// on the cluster. It changes nothing, and every node responds for its own disk and settings.
+	// PreviewDeletion (Deletion, DeletionPreview) is the only operation that may need a permission on its topics
+	// instead of ALTER on the cluster. It changes nothing, and every node responds for its own disk, settings and
+	// leaderships.
 	PreviewDeletion = "preview-deletion"
 	ListDeleted     = "list-deleted"   // Listing, Deleted; every node responds for what it leads
 	UndeleteTopic   = "undelete-topic" // Reveal, Revealed
@@ -18,13 +22,59 @@ type Topics struct {
 	Names []string `json:"topics"`
 }
 
-// DeletionPreview says, by topic name, what a deletion would do.
-type DeletionPreview map[string]Retention
+// Action is a way in which a command removes data.
+type Action string
 
-// Retention says how long the trash would keep a topic.
-type Retention struct {
-	KeepMS int64  `json:"keep_ms"`
-	Reason string `json:"reason,omitempty"` // why KeepMS is 0
+// The actions.
+const (
+	Delete     Action = ""            // delete topics
+	Replace    Action = "replace"     // give their names to other topics
+	Purge      Action = "purge"       // delete them permanently, with the hidden topics of the same names
+	Trim       Action = "trim"        // remove some of their records
+	RemoveNode Action = "remove-node" // unregister a node, which has replicas of hidden topics
+)
+
+// Deletion describes an operation that is about to remove data.
+type Deletion struct {
+	Topics
+	Action Action `json:"action,omitempty"`
+	Node   int32  `json:"node,omitempty"` // for RemoveNode
+}
+
+// DeletionPreview says what remains of each topic that a Deletion affects. The key is the name of a visible topic, or
+// the name of the directories of a hidden one.
+type DeletionPreview map[string]Remains
+
+// Remains says what remains of a topic after a Deletion, and where.
+type Remains struct {
+	KeepMS int64  `json:"keep_ms"`          // how long the trash keeps the topic
+	Reason string `json:"reason,omitempty"` // why the trash does not keep it although it might be expected to
+	// Displaces is the number of older topics that the trash purges to stay within its limit of partitions.
+	Displaces int          `json:"displaces,omitempty"`
+	Hidden    *HiddenTopic `json:"hidden,omitempty"` // nil for a visible topic
+	// Replicas is, after RemoveNode, the lowest number of replicas that one of its partitions has left.
+	Replicas int       `json:"replicas,omitempty"`
+	Archive  *Archived `json:"archive,omitempty"` // nil if the node has no archive
+	// NoArchive distinguishes a node without an archive from an older release, which says nothing about it.
+	NoArchive bool `json:"no_archive,omitempty"`
+}
+
+// NotReplaceable returns why a topic is not replaced, given the Reason of its Remains.
+func NotReplaceable(topic, reason string) string {
+	return fmt.Sprintf("the present topic %s would be lost, because %s; remove that cause, or keep both topics with "+
+		"--as, or delete the present one first", topic, reason)
+}
+
+// Archived says what the newest point of the archive has of a topic.
+type Archived struct {
+	Excluded   bool   `json:"excluded,omitempty"` // chronik.archive.enable is false
+	Doubt      string `json:"doubt,omitempty"`    // why the other fields cannot be relied on
+	WindowMS   int64  `json:"window_ms"`
+	Partitions int    `json:"partitions"`
+	// Led is the number of partitions that the responding node leads, and Lacks how many of their offsets the point
+	// does not have.
+	Led   int   `json:"led"`
+	Lacks int64 `json:"lacks"`
 }
 
 // HiddenTopic is a topic that is in the trash or is being restored.

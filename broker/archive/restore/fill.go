@@ -29,6 +29,8 @@ type Progress struct{ Done, Total atomic.Int64 }
 
 // FillOptions are the optional arguments of Fill.
 type FillOptions struct {
+	// Begin is called before anything is fed, with the size of what the logs lack. Its error ends the Fill.
+	Begin func(bytes int64) error
 	// Admit is called before batches of the given size are fed. It may wait, and its error ends the Fill.
 	Admit    func(bytes int) error
 	Progress *Progress
@@ -62,8 +64,18 @@ func (p *Plan) Fill(ctx context.Context, targets []Target, o FillOptions) error 
 	if err != nil {
 		return err
 	}
-	for _, size := range sizes {
+	var missing int64
+	for id, size := range sizes {
 		f.options.Progress.Total.Add(size)
+		// An internal topic is read whole, but only its current offsets are fed.
+		if !p.partitions[id].topic.Internal {
+			missing += size
+		}
+	}
+	if o.Begin != nil {
+		if err := o.Begin(missing); err != nil {
+			return err
+		}
 	}
 	var decisions *Decisions
 	f.runStep(func(queue func(*fedLog, func() error) error) (err error) {
@@ -250,4 +262,14 @@ func (l *fedLog) feedGroups(decisions *Decisions) error {
 		}
 	}
 	return err
+}
+
+// RecordBytes returns the size of one replica of each partition, without the internal topics, which are rebuilt.
+func (p *Plan) RecordBytes() (bytes int64) {
+	for _, part := range p.partitions {
+		if !part.topic.Internal {
+			bytes += part.Bytes
+		}
+	}
+	return bytes
 }

@@ -44,7 +44,7 @@ WHEN is a time with its zone, the number of a point, or TOPIC:PARTITION:OFFSET f
 before that record. The default is the newest point.
 
 Exit codes: 0 restored, 3 the point needs a damaged object, 7 WHEN is ambiguous or the newest point is
-unknown, 12 no such archive or point, 13 denied or no matching key.`,
+unknown, 9 not enough disk space, 12 no such archive or point, 13 denied or no matching key.`,
 		Example: `  chronik archive rehearse /mnt/backup/prod
   chronik archive rehearse s3://backups/prod --at 2026-03-01T14:05:00Z --plan`,
 		Args: cobra.ExactArgs(1),
@@ -117,6 +117,9 @@ func (o *rehearseOptions) rehearse(ctx context.Context, a *output.App, url strin
 	}
 	if failure, ok := errors.AsType[*broker.RestoreError](err); ok {
 		err = failure.Err // explain adds the URL
+	}
+	if output.ExitCode(err) == output.ExitNoSpace {
+		return nil, fmt.Errorf("%w; choose a larger disk with --work-dir", err)
 	}
 	return r, o.explain(err)
 }

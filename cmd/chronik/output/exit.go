@@ -134,6 +134,7 @@ var exitCauses = []struct {
 	{recovery.ErrNoCheckpoint, ExitCorrupt},
 	{datadir.ErrNoIdentity, ExitCorrupt},
 	{writer.ErrNoSpace, ExitNoSpace},
+	{broker.ErrNoRoom, ExitNoSpace},
 	{vfs.ErrLocked, ExitRunning},
 	{syscall.ENOSPC, ExitNoSpace},
 	{syscall.EIO, ExitIO},

@@ -135,6 +135,8 @@ func explainRestore(err error) error {
 	switch code := output.ExitCode(failure); {
 	case errors.Is(err, archive.ErrNoArchive):
 		next = "use the lost cluster's chronik.archive.url"
+	case code == output.ExitNoSpace:
+		next = "free disk space or enlarge the disk, and start the node again"
 	case errors.Is(err, store.ErrNotEncrypted):
 		next = "restore it without chronik.archive.key.file"
 	case errors.Is(err, store.ErrKey):

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
 	"chronik.dev/chronik/cmd/chronik/administer/health"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/reassign"
@@ -39,6 +40,8 @@ quorum, unless it runs and the other nodes are an even number.
 There must be at least as many other nodes as the replication factor of each partition. Otherwise,
 --fewer-replicas reduces the replication factor to the number of remaining nodes. A drain that would
 reduce a replication factor is rejected while another node is down.
+
+Deleted topics in the trash are not moved. The command says what removing the node does to them.
 
 A rolling restart needs no drain: a node transfers leadership when it receives SIGTERM.`,
 		Example: `  chronik cluster drain 4
@@ -69,6 +72,7 @@ func drainNode(a *output.App, s *session.Session, node int32, fewer bool, thrott
 	if err != nil {
 		return err
 	}
+	printStranded(a, s, node)
 	cordonErr := reassign.Cordon(s, st.Brokers.NodeIDs(), node)
 	if cordonErr == nil {
 		// Topics that were created before the cordon took effect may have replicas on the node.
@@ -91,6 +95,15 @@ func drainNode(a *output.App, s *session.Session, node int32, fewer bool, thrott
 	a.Hint("When 'chronik partition reassign status' exits with 0, stop node %d and unregister it: chronik cluster "+
 		"remove-node %[1]d", node)
 	return nil
+}
+
+// printStranded says what the removal of a node does to the hidden topics, which a drain does not move.
+func printStranded(a *output.App, s *session.Session, node int32) {
+	outlook := dataloss.PreviewNodeRemoval(s, node)
+	if outlook.Print(a); len(outlook.Remains) > 0 {
+		fmt.Fprintf(a.Err, "a drain does not move deleted topics or unfinished restores; to move one, undelete it or "+
+			"finish its restore, and then drain node %d\n", node)
+	}
 }
 
 // planDrain returns the state of the cluster, and the plan that moves all replicas off a node.
@@ -183,7 +196,7 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 			if err != nil {
 				return err
 			}
-			printStopAssessment(cmd.Context(), a, o, node)
+			printRemovalEffects(cmd.Context(), a, o, node)
 			if err := a.Confirm(yes, "removing node "+args[0]+" discards all records that exist only on its disk",
 				args[0]); err != nil {
 				return err
@@ -205,12 +218,13 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
-// printStopAssessment tells the operator whether a node that is still running may be stopped. It only informs, so a
-// failure is left for the removal to report.
-func printStopAssessment(ctx context.Context, a *output.App, o *session.ClientOptions, node int32) {
+// printRemovalEffects tells the operator what becomes of the node's hidden topics, and whether a node that is still
+// running may be stopped. It only informs, so a failure is left for the removal to report.
+func printRemovalEffects(ctx context.Context, a *output.App, o *session.ClientOptions, node int32) {
 	s, err := o.Connect(ctx)
 	if err == nil {
 		defer s.Close()
+		printStranded(a, s, node)
 		if meta, err := reassign.ReadMetadata(s); err == nil && !slices.Contains(meta.Brokers.NodeIDs(), node) {
 			return
 		}

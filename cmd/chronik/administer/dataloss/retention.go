@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/administer/settings"
@@ -51,6 +52,13 @@ func ReviewSettings(a *output.App, s *session.Session, c settings.Change) (any, 
 		report = &RetentionReport{Report: &Report{Topics: []Topic{}, Unknown: []string{err.Error()}}}
 	} else if report == nil {
 		return nil, nil
+	}
+	var topics []string
+	for _, t := range report.Topics {
+		topics = append(topics, t.Topic)
+	}
+	if len(topics) > 0 {
+		Preview(s, operation.Trim, topics...).Print(a)
 	}
 	text := subject + " " + report.describe()
 	switch risky := report.MayLoseUnread() || len(report.StartsDeleting) > 0; {

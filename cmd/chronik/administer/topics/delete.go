@@ -9,8 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/session"
@@ -33,8 +35,9 @@ func newDeleteCommand(a *output.App) *cobra.Command {
 nothing is deleted, unless --if-exists is given.
 
 A chronik cluster keeps a deleted topic in its trash for chronik.undelete.ms, and 'chronik undelete'
-brings it back. The command says whether that is possible. --purge frees the disk space at once: it
-permanently deletes the topic, and the topics of that name that are in the trash or being restored.
+brings it back. The command first says what remains in the trash and in the archive. --purge frees
+the disk space at once: it deletes the topic, and the topics of that name that are in the trash or
+being restored. It removes nothing from the archive.
 
 The command shows what it will delete, which groups have not read it, and the time of the last write
 (the largest timestamp). It then asks you to type each topic's name; without a terminal, pass --yes.`,
@@ -83,8 +86,13 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 	if err != nil {
 		return err
 	}
-	undo := previewDeletion(s, present, found)
-	if err := o.confirm(a, s, infos, undo); err != nil {
+	outlook, mayUndelete := dataloss.Preview(s, operation.Delete, present...), s.MayOnCluster(kmsg.ACLOperationAlter)
+	outlook.Print(a)
+	err = o.confirm(a, s, infos, func(t *topicInfo) string { return undoClause(outlook, t) })
+	if err == nil && !o.yes && !o.dryRun {
+		err = checkStillKept(s, outlook)
+	}
+	if err != nil {
 		return err
 	}
 	var deleted kadm.DeleteTopicResponses
@@ -99,13 +107,14 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 	}
 	for i, name := range present {
 		r := deleted[name]
-		if o.dryRun {
-			delete(undo, name)
-		}
-		all = append(all, session.Change{
+		change := session.Change{
 			Name: name, Result: result, Detail: output.Pluralize(infos[i].Records, "record"),
-			Err: session.BrokerError(r.Err, r.ErrMessage), Undo: undo[name].command, Note: undo[name].note,
-		})
+			Err: session.BrokerError(r.Err, r.ErrMessage),
+		}
+		if !o.dryRun && !infos[i].Internal {
+			change.Note, change.Undo = undoAdvice(outlook, name, mayUndelete)
+		}
+		all = append(all, change)
 	}
 	return session.ReportChanges(a, s, "topic-delete", "delete", "topic", all,
 		session.Needs(acl.Topic, acl.Delete, present...)...)
@@ -113,7 +122,7 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 
 // confirm says for each topic what its deletion destroys and who has not read it, and asks for confirmation.
 func (o *deleteOptions) confirm(
-	a *output.App, s *session.Session, topics []*topicInfo, undo map[string]undoAdvice,
+	a *output.App, s *session.Session, topics []*topicInfo, undoClause func(*topicInfo) string,
 ) error {
 	var ranges []dataloss.Range
 	var names []string
@@ -135,7 +144,7 @@ func (o *deleteOptions) confirm(
 	newest, _ := s.Admin.ListMaxTimestampOffsets(s.Ctx, names...)
 	for _, t := range topics {
 		consequence := t.deletionWarning() + loss.ReadersClause(t.Topic) + t.lastWriteClause(newest, time.Now()) +
-			undo[t.Topic].clause
+			undoClause(t)
 		if err := confirmDeletion(a, o.yes, o.dryRun, loss.MayLoseUnreadIn(t.Topic), consequence, t.Topic); err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/session"
@@ -97,6 +98,7 @@ func (o *deleteRecordsOptions) run(a *output.App, cmd *cobra.Command, topic stri
 	sum := deletedTotals{DryRun: o.dryRun, Loss: dataloss.Assess(s, ranges)}
 	var failures map[int32]error
 	if len(ranges) > 0 {
+		dataloss.Preview(s, operation.Trim, topic).Print(a)
 		consequence := fmt.Sprintf("this deletes %s of %s (%s)%s", output.Pluralize(sum.Loss.Records, "record"), topic,
 			describeRanges(ranges), sum.Loss.ReadersClause(topic))
 		if !o.yes && !o.dryRun {

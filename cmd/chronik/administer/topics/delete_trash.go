@@ -8,63 +8,59 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/humanize"
 )
 
-// undoAdvice says whether the deletion of a topic can be undone.
-type undoAdvice struct {
-	clause  string // for the warning before the deletion
-	note    string // for the report after it
-	command string
-}
-
 const cannotBeUndone = "; this cannot be undone"
 
-// previewDeletion asks the nodes whether the trash will keep topics. Every live node is asked, because each knows only
-// its own disk and settings.
-func previewDeletion(s *session.Session, names []string, topics kadm.TopicDetails) map[string]undoAdvice {
-	brokers, err := s.Admin.ListBrokers(s.Ctx)
-	previews, errs := session.OperateOnEach[operation.DeletionPreview](s, "preview the deletion", brokers.NodeIDs(),
-		operation.PreviewDeletion, operation.Topics{Names: names})
-	err = errors.Join(append(errs, err)...)
-	advice, mayUndelete := map[string]undoAdvice{}, s.MayOnCluster(kmsg.ACLOperationAlter)
-	for _, name := range names {
-		var shortest *operation.Retention
-		for _, preview := range previews {
-			if r, ok := preview[name]; ok && (shortest == nil || r.KeepMS < shortest.KeepMS) {
-				shortest = &r
-			}
-		}
-		command := kafkatext.CommandLine("chronik undelete topic", name, "--apply")
-		switch {
-		case topics[name].IsInternal || errors.Is(err, session.ErrNoOperations):
-			advice[name] = undoAdvice{clause: cannotBeUndone}
-		case shortest != nil && shortest.KeepMS == 0:
-			advice[name] = undoAdvice{
-				clause: cannotBeUndone + ", because " + shortest.Reason,
-				note:   "this cannot be undone, because " + shortest.Reason,
-			}
-		case shortest == nil || err != nil:
-			advice[name] = undoAdvice{
-				clause: "; whether this can be undone is unknown",
-				note:   "'chronik undelete' shows whether this can be undone",
-			}
-		default:
-			within := "within " + humanize.Duration(float64(shortest.KeepMS)/1000)
-			step := command
-			if !mayUndelete {
-				step = "ask an administrator to undelete the topic, which needs ALTER on the cluster"
-			}
-			advice[name] = undoAdvice{"; this can be undone " + within, "undo " + within + ": " + step, command}
+// undoClause ends the warning before the deletion of a topic.
+func undoClause(outlook dataloss.Outlook, t *topicInfo) string {
+	r, known := outlook.Remains[t.Topic]
+	switch {
+	case t.Internal || outlook.IsUnsupported():
+		return cannotBeUndone
+	case known && r.KeepMS == 0:
+		return cannotBeUndone + ", because " + r.Reason
+	case !outlook.IsKept(t.Topic):
+		return "; whether this can be undone is unknown"
+	}
+	return "; this can be undone within " + humanize.Duration(float64(r.KeepMS)/1000)
+}
+
+// undoAdvice returns the note for the report after the deletion of a topic, and the command that undoes it, if any.
+func undoAdvice(outlook dataloss.Outlook, topic string, mayUndelete bool) (note, command string) {
+	r, known := outlook.Remains[topic]
+	switch {
+	case outlook.IsUnsupported():
+		return "", ""
+	case known && r.KeepMS == 0:
+		return "this cannot be undone, because " + r.Reason, ""
+	case !outlook.IsKept(topic):
+		return "'chronik undelete' shows whether this can be undone", ""
+	}
+	command = kafkatext.CommandLine("chronik undelete topic", topic, "--apply")
+	step := command
+	if !mayUndelete {
+		step = "ask an administrator to undelete the topic, which needs ALTER on the cluster"
+	}
+	return "undo within " + humanize.Duration(float64(r.KeepMS)/1000) + ": " + step, command
+}
+
+// checkStillKept returns an error if the trash no longer keeps a topic that it would have kept before a prompt.
+func checkStillKept(s *session.Session, before dataloss.Outlook) error {
+	for name, r := range dataloss.Preview(s, before.Action, before.Names...).Remains {
+		if before.IsKept(name) && r.KeepMS == 0 {
+			return output.Refusedf("the deletion of %s can no longer be undone, because %s; nothing was changed. To "+
+				"delete it anyway, run the command again", name, r.Reason)
 		}
 	}
-	return advice
+	return nil
 }
 
 // runPurge is `topic delete --purge`. found has the visible topics.
@@ -82,15 +78,15 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 		return errors.Is(found[name].Err, kerr.UnknownTopicOrPartition)
 	})
 	var all []session.Change
-	undo := map[string]undoAdvice{}
+	others := map[string]string{}
 	for _, name := range names {
-		change, others := session.Change{Name: name, Result: "deleted", Phrase: "purged"}, ""
+		change := session.Change{Name: name, Result: "deleted", Phrase: "purged"}
 		if o.dryRun {
 			change.Result, change.Phrase = "would be deleted", "would be purged"
 		}
 		if n := hiddenCount[name]; n > 0 {
 			change.Detail = output.Pluralize(n, "deleted or partly restored topic") + " of this name"
-			others = "; it also destroys " + change.Detail
+			others[name] = "; it also destroys " + change.Detail
 			if slices.Contains(visible, name) {
 				change.Detail = "the live topic, and " + change.Detail
 			}
@@ -99,9 +95,11 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 		} else if !slices.Contains(visible, name) {
 			change = session.Change{Name: name, Result: "does not exist"}
 		}
-		all, undo[name] = append(all, change), undoAdvice{clause: others + cannotBeUndone}
+		all = append(all, change)
 	}
-	if err := o.confirmPurge(a, s, all, visible, undo); err != nil {
+	dataloss.Preview(s, operation.Purge, names...).Print(a)
+	clause := func(t *topicInfo) string { return others[t.Topic] + cannotBeUndone }
+	if err := o.confirmPurge(a, s, all, visible, clause); err != nil {
 		return err
 	}
 	if !o.dryRun {
@@ -115,7 +113,7 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 
 // confirmPurge asks for confirmation for the visible topics, and for the names that only hidden topics have.
 func (o *deleteOptions) confirmPurge(
-	a *output.App, s *session.Session, all []session.Change, visible []string, undo map[string]undoAdvice,
+	a *output.App, s *session.Session, all []session.Change, visible []string, clause func(*topicInfo) string,
 ) error {
 	for _, c := range all {
 		if c.Detail == "" || slices.Contains(visible, c.Name) {
@@ -134,5 +132,5 @@ func (o *deleteOptions) confirmPurge(
 	if err != nil {
 		return err
 	}
-	return o.confirm(a, s, infos, undo)
+	return o.confirm(a, s, infos, clause)
 }

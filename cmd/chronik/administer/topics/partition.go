@@ -16,6 +16,8 @@ import (
 	"chronik.dev/chronik/broker/cluster/replica"
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
 	"chronik.dev/chronik/cmd/chronik/administer/health"
 	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/session"
@@ -166,6 +168,7 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 		}
 	}
 	names := slices.Sorted(maps.Keys(set))
+	dataloss.Preview(s, operation.Trim, names...).Print(a)
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
 		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
 			return fmt.Errorf("%w\nNothing was changed. To do it: %s --yes", err, command)

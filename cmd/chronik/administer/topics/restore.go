@@ -46,7 +46,11 @@ WHEN is a time with its zone, the number of a point, or TOPIC:PARTITION:OFFSET f
 before that offset. The default is the newest point that has the topic.
 
 If the name is in use, pass --as or --replace. --replace moves the present topic to the trash, and
-its groups must have no members. The command needs a chronik cluster, and ALTER on the cluster.`,
+its groups must have no members. It is rejected if the trash cannot keep that topic.
+
+The topic keeps its replication factor, retention and cleanup policy. The command exits with 9 if
+the restore would leave a node low on disk space. It needs a chronik cluster, and ALTER on the
+cluster.`,
 		Example: `  chronik topic restore orders --apply
   chronik topic restore orders --at 2026-03-01T12:00:00Z --as orders-noon --apply
   chronik topic restore orders --at orders:3:1042 --replace --groups --apply`,
@@ -104,9 +108,14 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 	if when, _ := restore.ParseWhen(o.At); when.Topic == "" {
 		o.At = strconv.FormatUint(plan.Point, 10)
 	}
-	if err := o.checkGroups(s, plan); err != nil {
+	if err := checkRoom(a, s, plan); err != nil {
 		return err
 	}
+	outlook, err := o.checkReplacement(s, plan)
+	if err != nil {
+		return err
+	}
+	outlook.Print(a)
 	if !o.apply {
 		report.Next = o.applyCommand()
 		return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
@@ -115,9 +124,8 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 		return err
 	}
 	reveal := operation.Reveal{ID: plan.ID, Name: o.Name, Replace: o.Replace}
-	err := o.awaitFill(a, s, reveal)
-	if err == nil {
-		err = o.checkGroups(s, plan) // a consumer may have started during the fill
+	if err = o.awaitFill(a, s, reveal); err == nil {
+		_, err = o.checkReplacement(s, plan) // a consumer may have started, or a disk filled up, during the fill
 	}
 	if err == nil {
 		err = s.Operate("reveal topic "+o.Name, session.AnyNode, operation.FinishRestore, true, reveal, &plan.Revealed)
@@ -159,16 +167,52 @@ func groupsOf(plan *operation.RestorePlan) (groups []string) {
 	return slices.Compact(groups)
 }
 
-// checkGroups rejects a restore that would change the topic or the offsets under running consumers.
-func (o *restoreOptions) checkGroups(s *session.Session, plan *operation.RestorePlan) error {
-	if plan.ReplacedID == "" && len(plan.Offsets) == 0 {
-		return nil
+// checkRoom asks the live nodes whether they have the disk space for their replicas. Each node checks that again when
+// it begins to fill them.
+func checkRoom(a *output.App, s *session.Session, plan *operation.RestorePlan) error {
+	if len(plan.NodeBytes) == 0 {
+		return nil // the restore has begun already
 	}
 	s.RenewTimeout()
-	return dataloss.CheckReplaceable(s, o.Name, groupsOf(plan)...)
+	brokers, err := s.Admin.ListBrokers(s.Ctx)
+	if err != nil {
+		return s.RequestError("list the nodes", err)
+	}
+	rooms, errs := session.OperateOnEach[operation.Room](s, "check the disk space", brokers.NodeIDs(),
+		operation.CheckRoom, plan.Needs)
+	for _, err := range errs {
+		a.Warn(err.Error())
+	}
+	var shortages []string
+	for _, room := range rooms {
+		if room.Shortage != "" {
+			shortages = append(shortages, room.Shortage)
+		}
+	}
+	if len(shortages) == 0 {
+		return nil
+	}
+	slices.Sort(shortages)
+	return output.Errorf(output.ExitNoSpace, "%s; nothing was changed. Free disk space or enlarge the disk; 'chronik "+
+		"undelete' shows what the trash takes", strings.Join(shortages, "; "))
 }
 
-// fillError means that a node cannot fill its replicas, and the hidden topic was discarded.
+// checkReplacement rejects a restore that would change the topic or the offsets under running consumers, or lose the
+// topic that it replaces. It returns what remains of that topic.
+func (o *restoreOptions) checkReplacement(
+	s *session.Session, plan *operation.RestorePlan,
+) (outlook dataloss.Outlook, err error) {
+	if plan.ReplacedID != "" {
+		outlook, err = dataloss.PreviewReplacement(s, o.Name)
+	}
+	if err == nil && (plan.ReplacedID != "" || len(plan.Offsets) > 0) {
+		s.RenewTimeout()
+		err = dataloss.CheckReplaceable(s, o.Name, groupsOf(plan)...)
+	}
+	return outlook, err
+}
+
+// fillError means that the hidden topic no longer exists, so repeating the command does not continue the restore.
 type fillError struct{ error }
 
 const (
@@ -190,7 +234,11 @@ func (o *restoreOptions) awaitFill(a *output.App, s *session.Session, topic oper
 		}
 		all, errs := session.OperateOnEach[operation.FillProgress](s, "follow the restore", brokers.NodeIDs(),
 			operation.RestoreStatus, topic)
-		if len(all) == 0 {
+		if len(all) == 0 && errors.Is(errors.Join(errs...), kerr.InvalidRequest) {
+			return fillError{fmt.Errorf("the restore of topic %s has ended: another command has finished or canceled "+
+				"it, or a node has discarded it because its disk was low on space; 'chronik topic list' and the "+
+				"nodes' logs show which", o.Topic)}
+		} else if len(all) == 0 {
 			return cmp.Or(append(errs, errors.New("no node is live"))...)
 		}
 		var done, total int64

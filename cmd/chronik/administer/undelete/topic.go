@@ -35,7 +35,7 @@ func newTopicCommand(a *output.App) *cobra.Command {
 record is copied, so the time does not depend on the size. Retention then pauses for a day.
 
 If another topic has the name now, pass --as or --replace. --replace moves that topic to the trash,
-and its groups must have no members.`,
+and its groups must have no members. It is rejected if the trash cannot keep that topic.`,
 		Example: `  chronik undelete topic orders --apply
   chronik undelete topic orders --as orders-old --apply
   chronik undelete topic orders --replace --apply`,
@@ -84,9 +84,14 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		return err
 	}
 	if result.ReplacedID != "" {
-		if err := dataloss.CheckReplaceable(s, name); err != nil {
+		outlook, err := dataloss.PreviewReplacement(s, name)
+		if err == nil {
+			err = dataloss.CheckReplaceable(s, name)
+		}
+		if err != nil {
 			return err
 		}
+		outlook.Print(a)
 	}
 	report := topicReport{deletedTopic: t, As: args.Name, Others: others, Applied: o.apply}
 	if o.apply {

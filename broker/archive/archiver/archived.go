@@ -1,0 +1,44 @@
+package archiver
+
+import (
+	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// DescribeTopics says for each topic what the newest point has of the partitions that this node leads. It makes no
+// request.
+func (a *Archiver) DescribeTopics(topics []*metadata.Topic) []operation.Archived {
+	status, doubt := a.Status(), ""
+	switch {
+	case status.Stopped != "":
+		doubt = "the backup has stopped"
+	case len(status.Damage) > 0:
+		doubt = "the archive has damaged objects"
+	case status.Error != "":
+		doubt = "the backup is failing"
+	}
+	window := status.Window
+	if window == 0 {
+		window = a.Config().ArchiveRetention() // no manifest has been read yet
+	}
+	var newest positions
+	a.heads.view(func(head, _ *archive.Catalog) { newest = head.Positions() })
+	all := make([]operation.Archived, len(topics))
+	for i, t := range topics {
+		d := &all[i]
+		*d = operation.Archived{
+			Excluded: !a.isArchived(t), Doubt: doubt, WindowMS: window.Milliseconds(), Partitions: len(t.Partitions),
+		}
+		a.forEachLed(t, func(id ident.TopicPartition, l *partition.Log) {
+			// After an unclean election, the archive may have other records at the same offsets.
+			s, common := l.ArchiveState(), int64(0)
+			a.heads.view(func(head, _ *archive.Catalog) { common, _ = head.CommonEnd(id, s.Epochs, s.End) })
+			has := min(s.HighWatermark, newest[id].GetEnd(), common) - max(s.Start, newest[id].GetStart())
+			d.Led, d.Lacks = d.Led+1, d.Lacks+s.HighWatermark-s.Start-max(has, 0)
+		})
+	}
+	return all
+}

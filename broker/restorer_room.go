@@ -1,0 +1,57 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// ErrNoRoom means that a restore does not fit on the disk of a node.
+var ErrNoRoom = errors.New("not enough disk space")
+
+// checkClusterRoom returns ErrNoRoom unless the restore of a cluster can write bytes more to this node. No producer is
+// running yet, so it may use everything but the reserve.
+func (r *restorer) checkClusterRoom(bytes int64) error {
+	if spare, ok := r.space.spare(r.space.reserve); ok && spare < bytes {
+		return fmt.Errorf("%w: the restore needs %s in %s, which has %s besides chronik.disk.reserve.bytes", ErrNoRoom,
+			humanize.Size(bytes), r.space.dir, humanize.Size(max(spare, 0)))
+	}
+	return nil
+}
+
+// checkTopicRoom returns ErrNoRoom unless the restore of a topic can write bytes more to this node. It must not make
+// the disk low on space, because the trash is purged then, and the rest belongs to the producers.
+func (r *restorer) checkTopicRoom(bytes int64) error {
+	if spare, ok := r.space.spare(r.space.lowBelow); ok && spare < bytes {
+		return fmt.Errorf("%w: the restore needs %s and must leave %s free for producers, so the disk lacks %s",
+			ErrNoRoom, humanize.Size(bytes), humanize.Size(r.space.lowBelow), humanize.Size(bytes-spare))
+	}
+	return nil
+}
+
+// admitTopic is checkTopicRoom for a restore that begins to fill replicas of the given size. It adds the growth of the
+// WAL until a checkpoint, and what the restores other than self have yet to write.
+func (r *restorer) admitTopic(bytes int64, self *restoreJob) error {
+	bytes += min(bytes, r.meta.Config().CheckpointBytes(), r.static.WALMaxBytes())
+	r.mu.Lock()
+	for _, job := range r.jobs {
+		if job != self {
+			bytes += max(0, job.progress.Total.Load()-job.progress.Done.Load())
+		}
+	}
+	r.mu.Unlock()
+	return r.checkTopicRoom(bytes)
+}
+
+// checkRestoreRoom implements the operation check-room.
+func (b *Broker) checkRestoreRoom(_ context.Context, needs operation.Needs, _ bool) (room operation.Room, _ error) {
+	if bytes, hasReplica := needs.NodeBytes[b.nodeID]; hasReplica {
+		if err := b.restorer.admitTopic(bytes, nil); err != nil {
+			room.Shortage = fmt.Sprintf("node %d: %v", b.nodeID, err)
+		}
+	}
+	return room, nil
+}
