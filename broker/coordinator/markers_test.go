@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/group"
@@ -45,6 +46,34 @@ func TestPendingMarkers(t *testing.T) {
 		synctest.Wait()
 		if code := addPartition(c, "x", p); code != txn.Code(group.NotCoordinator) {
 			t.Errorf("after a partition has fenced the coordinator: code %d", code)
+		}
+	})
+}
+
+// A commit that overtakes the first batch of its transaction, while the previous markers are being written, gets a
+// retriable error. Once the batch has arrived, the commit succeeds.
+func TestCommitBeforeItsBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, cfg := newMemoryStore(), config.New()
+		c := NewTxnCoordinator(TxnOptions{
+			Store: store, Config: func() *config.Config { return cfg },
+			NewProducerID: func(context.Context) (int64, error) { return 7, nil },
+			IsOrdered:     func(txn.Partition) bool { return false },
+			WriteMarkers: func(_ Markers, done func([]txn.Partition, bool)) {
+				time.AfterFunc(markerWaitTimeout/2, func() { done(nil, false) })
+			},
+		})
+		defer c.Close()
+		c.Load(PartitionFor("x", store.count), 0)
+		synctest.Wait()
+		p := initProducer(c, "x").Producer
+		addPartition(c, "x", p)
+		p = endTransaction(c, "x", p, true).Producer
+		if code := endTransaction(c, "x", p, true).code; code != txn.ConcurrentTransactions {
+			t.Errorf("the early commit: code %d", code)
+		}
+		if added, code := addPartition(c, "x", p), endTransaction(c, "x", p, true).code; added != 0 || code != 0 {
+			t.Errorf("the batch: code %d; the repeated commit: code %d", added, code)
 		}
 	})
 }

@@ -221,6 +221,10 @@ func (t *Txn) End(now int64, p Producer, commit, bumpEpoch bool, unusedID int64)
 		return NoProducer, code
 	}
 	switch {
+	case t.IsPrepared() && commit:
+		// The commit has overtaken the first batch of its transaction. After the markers it would be fatal to the
+		// producer, so it must not wait for them. This code makes the producer send the batch and commit again.
+		return NoProducer, ConcurrentTransactions
 	case t.IsPrepared():
 		return NoProducer, RetryAfterMarkers
 	case t.State != Ongoing && (commit || !bumpEpoch):

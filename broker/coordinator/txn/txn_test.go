@@ -207,7 +207,7 @@ func (m *model) end(r *rapid.T, i, newest int) {
 			return code
 		})
 		switch {
-		case code == RetryAfterMarkers:
+		case code == RetryAfterMarkers, code == ConcurrentTransactions && m.t.IsPrepared():
 			m.marked(r)
 			return
 		case code != None && open:
