@@ -51,7 +51,7 @@ func describeClientQuotas(ca *call, req *kmsg.DescribeClientQuotasRequest) kmsg.
 			continue
 		}
 		var entry kmsg.DescribeClientQuotasResponseEntry
-		for _, kind := range []string{quotaUser, quotaClient, quotaIP} {
+		for _, kind := range []string{quotaClient, quotaUser, quotaIP} { // in Kafka's order
 			if n := entityNameOfType(&e, kind); n.IsSet {
 				entry.Entity = append(entry.Entity, kmsg.DescribeClientQuotasResponseEntryEntity{
 					Type: kind, Name: nullableQuotaName(n),
@@ -194,8 +194,8 @@ type entityName struct {
 	name  string
 }
 
-// entityNames returns the components of an entity in a fixed order. If a type occurs twice, the last one wins, as in
-// Kafka.
+// entityNames returns the components of an entity in the order of Kafka's responses, the client ID before the user. If
+// a type occurs twice, the last one wins, as in Kafka.
 func entityNames(entry *kmsg.AlterClientQuotasRequestEntry) []entityName {
 	byKind := map[string]entityName{}
 	for _, p := range entry.Entity {
@@ -205,7 +205,7 @@ func entityNames(entry *kmsg.AlterClientQuotasRequestEntry) []entityName {
 		}
 		byKind[p.Type] = n
 	}
-	return slices.SortedFunc(maps.Values(byKind), func(a, b entityName) int { return strings.Compare(b.kind, a.kind) })
+	return slices.SortedFunc(maps.Values(byKind), func(a, b entityName) int { return strings.Compare(a.kind, b.kind) })
 }
 
 func quotaResponseEntry(names []entityName) (o kmsg.AlterClientQuotasResponseEntry) {

@@ -116,9 +116,9 @@ func TestQuotasAreKept(t *testing.T) {
 		filter string
 		want   string
 	}{
-		{false, "", "client-id producer_byte_rate:103|client-id=c producer_byte_rate:102|user client-id=c " +
+		{false, "", "client-id producer_byte_rate:103|client-id=c producer_byte_rate:102|client-id=c user " +
 			"producer_byte_rate:106|" +
-			"user producer_byte_rate:101|user=u client-id producer_byte_rate:105|user=u client-id=c " +
+			"user producer_byte_rate:101|client-id user=u producer_byte_rate:105|client-id=c user=u " +
 			"producer_byte_rate:104|" +
 			"user=u producer_byte_rate:100 request_percentage:12.5|ip connection_creation_rate:108|ip=::1 " +
 			"connection_creation_rate:107|ip=localhost connection_creation_rate:109"},
@@ -126,7 +126,7 @@ func TestQuotasAreKept(t *testing.T) {
 		{true, "user", "user producer_byte_rate:101"},
 		{
 			false, "user=u,client-id=*",
-			"user=u client-id producer_byte_rate:105|user=u client-id=c producer_byte_rate:104",
+			"client-id user=u producer_byte_rate:105|client-id=c user=u producer_byte_rate:104",
 		},
 		{false, "user=v", ""}, {false, "ip=::1", "ip=::1 connection_creation_rate:107"},
 		{true, "client-id=*", "client-id producer_byte_rate:103|client-id=c producer_byte_rate:102"},
@@ -213,6 +213,18 @@ func TestQuotasRefused(t *testing.T) {
 	} {
 		if _, code := describeQuotas(p, 1, false, filter); code != want.Code {
 			t.Errorf("filter %s: error %d, want %v", filter, code, want)
+		}
+	}
+}
+
+// The response names the client ID before the user, as Kafka's does, whatever the order in the request.
+func TestOrderOfAlteredQuotaEntity(t *testing.T) {
+	t.Parallel()
+	p := startNode(t, Options{}).dial()
+	for _, entity := range []string{"user=u,client-id=c", "client-id=c,user=u"} {
+		resp := roundTrip[*kmsg.AlterClientQuotasResponse](p, alterQuota(entity, "producer_byte_rate", 5000))
+		if got := resp.Entries[0].Entity; len(got) != 2 || got[0].Type != "client-id" || got[1].Type != "user" {
+			t.Errorf("%s: %+v", entity, got)
 		}
 	}
 }
