@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -16,6 +18,11 @@ const (
 	oldestMetadataVersion = 7
 	metadataVersionKey    = "metadata.version"
 )
+
+// kafkaOnlyFeatures are the features of Kafka 4.3 that chronik does not have, with their levels in that release.
+var kafkaOnlyFeatures = map[string]int16{
+	"kraft.version": 1, "eligible.leader.replicas.version": 1, "share.version": 1, "streams.version": 1,
+}
 
 // listFeatures adds the supported and the finalized features to an ApiVersions response. Clients of version 3 and below
 // cannot read a minimum level of 0, so they see such a feature only once it is finalized.
@@ -62,6 +69,15 @@ func updateFeatures(ca *call, req *kmsg.UpdateFeaturesRequest) kmsg.Response {
 // parseFeatureUpdates converts the updates of a request. metadata.version may only be set to its current level.
 func parseFeatureUpdates(req *kmsg.UpdateFeaturesRequest) ([]broker.FeatureUpdate, error) {
 	var updates []broker.FeatureUpdate
+	isRelease := upgradesToRelease(req)
+	if isRelease {
+		// Kafka's tool does not know chronik's own features, and the operator means to finalize the whole release.
+		for _, f := range metadata.Features {
+			if !namesFeature(req, f.Name) {
+				updates = append(updates, broker.FeatureUpdate{Name: f.Name, Level: f.Max})
+			}
+		}
+	}
 	for _, u := range req.FeatureUpdates {
 		downgrade := u.AllowDowngrade
 		if req.Version >= 1 {
@@ -73,7 +89,8 @@ func parseFeatureUpdates(req *kmsg.UpdateFeaturesRequest) ([]broker.FeatureUpdat
 			}
 			downgrade = u.UpgradeType > 1
 		}
-		switch {
+		switch level, isKafkaOnly := kafkaOnlyFeatures[u.Feature]; {
+		case isRelease && isKafkaOnly && u.MaxVersionLevel == level:
 		case u.Feature != metadataVersionKey:
 			updates = append(updates, broker.FeatureUpdate{
 				Name: u.Feature, Level: u.MaxVersionLevel, Downgrade: downgrade,
@@ -86,4 +103,21 @@ func parseFeatureUpdates(req *kmsg.UpdateFeaturesRequest) ([]broker.FeatureUpdat
 		}
 	}
 	return updates, nil
+}
+
+// upgradesToRelease reports whether a request is that of `kafka-features upgrade --release-version`, which names every
+// feature of Kafka's release. A request for single features that chronik does not have must still fail.
+func upgradesToRelease(req *kmsg.UpdateFeaturesRequest) bool {
+	for name := range kafkaOnlyFeatures {
+		if !namesFeature(req, name) {
+			return false
+		}
+	}
+	return namesFeature(req, metadataVersionKey)
+}
+
+func namesFeature(req *kmsg.UpdateFeaturesRequest, name string) bool {
+	return slices.ContainsFunc(req.FeatureUpdates, func(u kmsg.UpdateFeaturesRequestFeatureUpdate) bool {
+		return u.Feature == name
+	})
 }

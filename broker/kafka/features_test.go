@@ -65,3 +65,36 @@ func TestUpdateFeatures(t *testing.T) {
 		}
 	}
 }
+
+// The request of `kafka-features upgrade --release-version 4.3` finalizes all of chronik's features and none of those
+// that only Kafka has. A request for one of those alone fails.
+func TestUpgradeToReleaseVersion(t *testing.T) {
+	t.Parallel()
+	p := startNode(t, Options{}).dial()
+	update := func(kind int8, levels map[string]int16) int16 {
+		req := withVersion(kmsg.NewPtrUpdateFeaturesRequest(), 2)
+		for name, level := range levels {
+			req.FeatureUpdates = append(req.FeatureUpdates,
+				kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: name, MaxVersionLevel: level, UpgradeType: kind})
+		}
+		return roundTrip[*kmsg.UpdateFeaturesResponse](p, req).ErrorCode
+	}
+	if code := update(3, map[string]int16{metadata.GroupVersion: 0, metadata.BackupVersion: 0}); code != 0 {
+		t.Fatalf("the downgrade: code %d", code)
+	}
+	if code := update(1, map[string]int16{"metadata.version": 30, "share.version": 1}); code == 0 {
+		t.Error("share groups were enabled")
+	}
+	code := update(1, map[string]int16{
+		"metadata.version": 30, "group.version": 1, "transaction.version": 2,
+		"kraft.version": 1, "eligible.leader.replicas.version": 1, "share.version": 1, "streams.version": 1,
+	})
+	if code != 0 || finalized(p, "share.version") != 0 {
+		t.Errorf("code %d, and share.version is at level %d", code, finalized(p, "share.version"))
+	}
+	for _, f := range metadata.Features {
+		if got := finalized(p, f.Name); got != f.Max {
+			t.Errorf("%s is at level %d", f.Name, got)
+		}
+	}
+}
