@@ -19,6 +19,7 @@ func (b *Broker) ArchiveReport() *archivereport.Report {
 		Error: s.Error, Stopped: s.Stopped, Gaps: s.Gaps, OpenGaps: s.OpenGaps,
 		IsWriter: s.IsWriter, PendingBases: s.PendingBases, Requests: map[string]archivereport.Usage{},
 	}
+	r.FullCheck = s.FullCheck
 	// The URL is valid unless a test has supplied the store.
 	if location, err := store.ParseURL(b.static.ArchiveURL()); err == nil {
 		r.URL = location.String()

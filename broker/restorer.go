@@ -181,22 +181,22 @@ func (j *restoreJob) url() string {
 var ErrStoreSettings = errors.New("cannot use the archive")
 
 // openStore opens the store at a URL with this node's keys.
-func (r *restorer) openStore(url string, readOnly bool, retry restore.Retry) (store.Store, error) {
+func (r *restorer) openStore(url string, readOnly bool, retry store.Retry) (store.Store, error) {
 	if r.own != nil && url == r.static.ArchiveURL() {
-		return restore.WithRetry(r.own, retry), nil
+		return store.WithRetry(r.own, retry), nil
 	}
 	s, err := store.Open(url, store.Options{KeyFile: r.static.ArchiveKeyFile(), ReadOnly: readOnly, FS: r.fs})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStoreSettings, err)
 	}
-	return restore.WithRetry(s, retry), nil
+	return store.WithRetry(s, retry), nil
 }
 
 func (j *restoreJob) loadPlan(ctx context.Context) error {
 	if j.plan != nil {
 		return nil
 	}
-	retry := restore.Retry{Pause: restoreRetryPause, OnError: j.warn}
+	retry := store.Retry{Pause: restoreRetryPause, OnError: j.warn}
 	if j.failsFast() {
 		retry.Attempts = failFastAttempts
 	}

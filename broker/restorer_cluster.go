@@ -40,7 +40,7 @@ func (e *RestoreError) Unwrap() error { return e.Err }
 
 // prepareRetry is how the store is asked before a restore begins. An operator is waiting then, and a store that does
 // not respond usually has a wrong URL.
-var prepareRetry = restore.Retry{Attempts: 3, Pause: restoreRetryPause}
+var prepareRetry = store.Retry{Attempts: 3, Pause: restoreRetryPause}
 
 // prepare plans the restore of a cluster that this node is about to bootstrap, if it has options for one. It changes
 // nothing, so the directory stays usable after an error.
@@ -133,7 +133,7 @@ func (r *restorer) checkJoinedCluster(ctx context.Context, peerAddress string) e
 
 // findContinuation returns nil unless chronik.archive.url is the archive that is being restored.
 func (r *restorer) findContinuation(
-	ctx context.Context, source metadata.RestoreSource, retry restore.Retry,
+	ctx context.Context, source metadata.RestoreSource, retry store.Retry,
 ) (*restore.Continuation, error) {
 	if r.static.ArchiveURL() == "" {
 		return nil, nil
@@ -236,7 +236,7 @@ func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, to
 // continueArchive makes this cluster the writer of the archive that it was restored from, if that is its own archive
 // too. This comes last, so that a restore that fails or is abandoned has not written to the archive.
 func (j *restoreJob) continueArchive(ctx context.Context) error {
-	continuation, err := j.findContinuation(ctx, j.source, restore.Retry{Pause: restoreRetryPause, OnError: j.warn})
+	continuation, err := j.findContinuation(ctx, j.source, store.Retry{Pause: restoreRetryPause, OnError: j.warn})
 	if continuation == nil {
 		return err
 	}

@@ -44,13 +44,14 @@ func Open(ctx context.Context, s store.Store) (*Archive, error) {
 }
 
 // OpenToContinue is Open for a writer, which can continue from an empty catalog if the damage reaches back to the first
-// manifest. It fails if a manifest needs another key, because that manifest may be intact.
+// manifest. It fails if a manifest needs another key or is offline, because that manifest may be intact.
 func OpenToContinue(ctx context.Context, s store.Store) (*Archive, error) {
 	a, err := openNewest(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(a.Damage, func(d Damage) bool { return errors.Is(d, store.ErrKey) }); i >= 0 {
+	mayBeIntact := func(d Damage) bool { return errors.Is(d, store.ErrKey) || errors.Is(d, store.ErrOffline) }
+	if i := slices.IndexFunc(a.Damage, mayBeIntact); i >= 0 {
 		return nil, a.Damage[i]
 	}
 	return a, nil

@@ -37,10 +37,16 @@ type Maintainer struct {
 	unmergeable map[string]bool
 	checkIsDue  bool
 	readsAll    bool // the next check reads every object
+	// intact holds the packs that an unfinished check has read without finding damage. The next run resumes that check,
+	// and does not download their records again.
+	intact map[string]bool
 }
 
 // RequestFullCheck makes the next Run read every object. It must not be called during Run.
-func (m *Maintainer) RequestFullCheck() { m.checkIsDue, m.readsAll = true, true }
+func (m *Maintainer) RequestFullCheck() { m.checkIsDue, m.readsAll, m.intact = true, true, nil }
+
+// IsFullCheckPending reports whether a requested check has yet to emit its result. It must not be called during Run.
+func (m *Maintainer) IsFullCheckPending() bool { return m.readsAll }
 
 // Run does what is due in a catalog, and passes the resulting changes to emit, which must give them to
 // Draft.AddMaintenance. It makes no request if nothing is due, so the writer may call it every minute.
@@ -143,7 +149,10 @@ func (m *Maintainer) check(ctx context.Context, c *Catalog, record func(*archive
 	}
 	check := &archivepb.Check{}
 	var unneeded, toRewrite []*archivepb.Pack
-	v := &verifier{Archive: &Archive{Catalog: c, Store: m.Store}, isSelected: m.selection(c)}
+	if m.intact == nil {
+		m.intact = map[string]bool{}
+	}
+	v := &verifier{Archive: &Archive{Catalog: c, Store: m.Store}, isSelected: m.selection(c), intact: m.intact}
 	v.visitRows = func(pack *archivepb.Pack, rows []*archivepb.Row) {
 		switch needed, whole := c.neededBytes(rows); {
 		case needed < 0:
@@ -171,7 +180,7 @@ func (m *Maintainer) check(ctx context.Context, c *Catalog, record func(*archive
 			check.WantsBase = append(check.WantsBase, archivepb.NewKey(l.ID))
 		}
 	}
-	m.checkIsDue, m.readsAll = false, false
+	m.checkIsDue, m.readsAll, m.intact = false, false, nil
 	record(&archivepb.Change{Change: &archivepb.Change_Check{Check: check}})
 	for _, pack := range unneeded {
 		record(&archivepb.Change{Change: &archivepb.Change_Replace{Replace: &archivepb.Replacement{

@@ -17,6 +17,8 @@ type ListedManifest struct {
 	Number   uint64
 	Writer   string
 	Modified time.Time // by the store's clock
+	// OfflineClass is that of store.Entry.
+	OfflineClass string
 }
 
 // listManifestDir lists one directory of manifests, sorted by number.
@@ -25,7 +27,7 @@ func listManifestDir(ctx context.Context, s store.Store, dir string) ([]ListedMa
 	var listed []ListedManifest
 	for _, e := range entries {
 		if number, writer, ok := ParseManifestName(e.Name); ok {
-			listed = append(listed, ListedManifest{e.Name, number, writer, e.Modified})
+			listed = append(listed, ListedManifest{e.Name, number, writer, e.Modified, e.OfflineClass})
 		}
 	}
 	return listed, err

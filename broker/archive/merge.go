@@ -72,6 +72,7 @@ func (m *Maintainer) rewrite(
 		name := damageOf(packs[0].Name, err).Object
 		m.checkIsDue = m.checkIsDue || !m.unmergeable[name]
 		m.unmergeable[name] = true
+		delete(m.intact, name)
 		return nil
 	} else if err != nil {
 		return err

@@ -117,9 +117,7 @@ func corruptf(format string, args ...any) error {
 }
 
 // IsDamage reports whether an error means that an object is missing or unusable. Retrying does not help then.
-func IsDamage(err error) bool {
-	return errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrKey)
-}
+func IsDamage(err error) bool { return store.IsUnusable(err) }
 
 // Damage is an object that is missing or unusable.
 type Damage struct {

@@ -43,6 +43,9 @@ type Report struct {
 	// Orphans are packs and metadata objects that no manifest names. They are normal while a cluster writes and after
 	// a crash. If the cluster was stopped cleanly, they are a sign that the newest manifest has been lost.
 	Orphans []string
+	// Offline maps the needed objects that are listed in an offline storage class to that class. Such an object is
+	// not damage while it has a temporary copy.
+	Offline map[string]string
 }
 
 // Verify checks the objects that the points in the window need. Damage is part of the report. An error means that the
@@ -68,6 +71,8 @@ type verifier struct {
 	progress   func(done, total int64)
 	// visitRows, if it is not nil, is called with the rows of every intact pack.
 	visitRows func(*archivepb.Pack, []*archivepb.Row)
+	// intact, if it is not nil, holds the packs whose blocks are known to be intact. The verifier adds those it reads.
+	intact map[string]bool
 
 	report  Report
 	listed  map[string]int64   // the sizes of the packs and metadata objects in the store
@@ -99,8 +104,14 @@ func (v *verifier) addDamage(name string, err error) error {
 }
 
 func (v *verifier) list(ctx context.Context) error {
-	v.listed = map[string]int64{}
-	known := v.knownObjects()
+	v.listed, v.report.Offline = map[string]int64{}, map[string]string{}
+	known, needed := v.knownObjects(), map[string]bool{}
+	for _, pack := range v.state.Packs {
+		needed[pack.Name] = true
+	}
+	for _, version := range v.state.Metadata {
+		needed[version.Object.GetName()] = true
+	}
 	for dirs := []string{metadataDir, packsDir}; len(dirs) > 0; dirs = dirs[1:] {
 		entries, err := v.Store.List(ctx, dirs[0])
 		if err != nil {
@@ -113,11 +124,15 @@ func (v *verifier) list(ctx context.Context) error {
 			}
 			if v.listed[e.Name] = e.Size; !known[e.Name] && isObjectName(e.Name) {
 				v.report.Orphans = append(v.report.Orphans, e.Name)
+			} else if needed[e.Name] && e.OfflineClass != "" {
+				v.report.Offline[e.Name] = e.OfflineClass
 			}
 		}
 	}
 	return nil
 }
+
+func (v *verifier) isOffline(name string) bool { return v.report.Offline[name] != "" }
 
 // isObjectName reports whether a name ends like that of a pack or a metadata object. Other files are left alone.
 func isObjectName(name string) bool {
@@ -125,7 +140,7 @@ func isObjectName(name string) bool {
 	return len(random) == len(randomHex()) && strings.Trim(random, "0123456789abcdef") == ""
 }
 
-// checkManifests reads the intervals that are selected or lack a manifest in the listing.
+// checkManifests reads the intervals that are selected, or of which a manifest is missing or offline in the listing.
 func (v *verifier) checkManifests(ctx context.Context) error {
 	intervals := v.state.Intervals
 	listed, err := ListManifests(ctx, v.Store, manifestNumber(intervals[0].After), v.Number())
@@ -133,15 +148,17 @@ func (v *verifier) checkManifests(ctx context.Context) error {
 		return err
 	}
 	v.report.Manifests = len(listed)
-	perNumber := map[uint64]int{}
+	perNumber, offline := map[uint64]int{}, map[uint64]bool{}
 	for _, m := range listed {
-		perNumber[m.Number]++
+		if perNumber[m.Number]++; m.OfflineClass != "" {
+			v.report.Offline[m.Name], offline[m.Number] = m.OfflineClass, true
+		}
 	}
 	for i, interval := range intervals {
 		base := manifestNumber(interval.After)
 		read := v.isSelected(interval.After.GetName())
 		for number := max(base, 1); number <= min(base+fullEvery, v.Number()); number++ {
-			read = read || perNumber[number] != 1
+			read = read || perNumber[number] != 1 || offline[number]
 		}
 		if !read {
 			continue
@@ -170,7 +187,7 @@ func (v *verifier) checkMetadata(ctx context.Context) error {
 	v.report.MetadataObjects = len(versions)
 	for i, version := range versions {
 		name := version.Object.GetName()
-		if _, isListed := v.listed[name]; isListed && !v.isSelected(name) {
+		if _, isListed := v.listed[name]; isListed && !v.isSelected(name) && !v.isOffline(name) {
 			continue
 		}
 		_, err := GetMetadata(ctx, v.Store, version.Object)
@@ -195,7 +212,7 @@ func (v *verifier) checkPacks(ctx context.Context) error {
 	read := v.visitRows != nil
 	for _, pack := range v.state.Packs {
 		v.report.Packs, v.report.Bytes = v.report.Packs+1, v.report.Bytes+pack.Size
-		read = read || v.isSelected(pack.Name) || v.listed[pack.Name] < pack.Size
+		read = read || v.isSelected(pack.Name) || v.listed[pack.Name] < pack.Size || v.isOffline(pack.Name)
 	}
 	if !read {
 		return nil
@@ -219,9 +236,11 @@ func (v *verifier) checkPack(ctx context.Context, pack *archivepb.Pack) (damage 
 		return err
 	}
 	var blocks [][]byte
-	if v.isSelected(pack.Name) {
+	if v.isSelected(pack.Name) && !v.intact[pack.Name] {
 		if blocks, damage, err = getBlocks(ctx, v.Store, pack, rows); err != nil {
 			return err
+		} else if damage == nil && v.intact != nil {
+			v.intact[pack.Name] = true
 		}
 	}
 	for i, row := range rows {

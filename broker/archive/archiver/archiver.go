@@ -85,7 +85,10 @@ func New(o Options) *Archiver {
 		o.Timing = DefaultTiming
 	}
 	a := &Archiver{Options: o}
-	a.Store = confirmedStore{store.Count(o.Store, &a.requests), func() string { return a.Image().Archive.Head }}
+	// The retries cover sporadic errors. They end soon, because an outage must show in the status.
+	retry := store.Retry{Attempts: 5, Within: o.Timing.Point, Pause: o.Timing.Point / 20}
+	retrying := store.WithRetry(store.Count(o.Store, &a.requests), retry)
+	a.Store = confirmedStore{retrying, func() string { return a.Image().Archive.Head }}
 	a.gate.Archiver, a.uploader.Archiver, a.heads.Archiver = a, a, a
 	a.health.init(o.Logger)
 	return a

@@ -46,6 +46,8 @@ func unusableHead(err error) *StopError {
 			Reason: "the archive cannot be read: " + err.Error(),
 			Next:   "set chronik.archive.key.file to its key; if the key is lost, " + beginElsewhere,
 		}
+	} else if errors.Is(err, store.ErrOffline) {
+		return &StopError{Reason: "the archive cannot be read: " + err.Error(), Next: store.OfflineAdvice}
 	}
 	return &StopError{
 		Reason: "the archive cannot be continued: " + err.Error(),
@@ -60,7 +62,7 @@ func openToAdopt(ctx context.Context, s store.Store) (*archive.Archive, error) {
 	switch {
 	case errors.Is(err, archive.ErrNoArchive):
 		return &archive.Archive{Catalog: archive.NewCatalog(), Store: s}, nil
-	case errors.Is(err, store.ErrKey):
+	case errors.Is(err, store.ErrKey), errors.Is(err, store.ErrOffline):
 		stop := unusableHead(err)
 		return nil, fmt.Errorf("%w; %s", stop, stop.Next)
 	case archive.IsDamage(err):

@@ -62,6 +62,7 @@ type nodeUploads struct {
 
 func newSession(w *writer, id string, c *archive.Catalog) *session {
 	now := time.Now()
+	w.check.beginSession()
 	return &session{
 		writer: w, id: id, draft: archive.NewDraft(c, id), nodes: map[int32]*nodeUploads{}, events: make(chan func()),
 		committedAt: now, failedAt: now, maintainedAt: now,
@@ -98,7 +99,9 @@ func (s *session) run(ctx context.Context) error {
 			if err = nil; t.request.GetFlush() != nil {
 				err = s.flush(ctx, t.deadline)
 			}
-			s.isCheckRequested = s.isCheckRequested || t.request.GetCheck() != nil
+			if t.request.GetCheck() != nil {
+				s.check.request()
+			}
 			t.result <- taskResult{&archiverpb.Response{TakenOver: &archiverpb.TakenOver{}}, err}
 		}
 	}
@@ -261,7 +264,7 @@ func (s *session) publish(ctx context.Context) error {
 		isDue = isDue || isWaiting
 	}
 	// A requested check needs a manifest, because maintenance starts only after one.
-	if isDue || s.isUnconfirmed || s.draft.HasChanges() || (s.isCheckRequested && !s.isMaintaining) {
+	if isDue || s.isUnconfirmed || s.draft.HasChanges() || (s.check.needsManifest() && !s.isMaintaining) {
 		if err := s.writeManifest(ctx); err != nil {
 			return err
 		}
@@ -375,12 +378,13 @@ func (s *session) writeManifest(ctx context.Context) error {
 // startMaintenance merges, prunes and checks on another goroutine. It must be called right after a manifest, because
 // the maintainer needs a catalog that is the archive's and has all changes of its previous run.
 func (s *session) startMaintenance(ctx context.Context) {
-	if s.isMaintaining || (time.Since(s.maintainedAt) < s.Timing.Idle && !s.isCheckRequested) {
+	if s.isMaintaining {
 		return
 	}
-	if s.isCheckRequested {
+	if s.check.advance(s.draft.Number()) {
 		s.maintainer.RequestFullCheck()
-		s.isCheckRequested = false
+	} else if time.Since(s.maintainedAt) < s.Timing.Idle {
+		return
 	}
 	s.isMaintaining, s.maintainedAt = true, time.Now()
 	catalog := s.draft.Clone()
@@ -389,7 +393,9 @@ func (s *session) startMaintenance(ctx context.Context) {
 			s.post(ctx, func() { s.draft.AddMaintenance(change) })
 		})
 		s.post(ctx, func() {
-			s.isMaintaining = false
+			if s.isMaintaining = false; !s.maintainer.IsFullCheckPending() {
+				s.check.finish()
+			}
 			s.health.record(maintaining, err)
 		})
 	})

@@ -10,6 +10,7 @@ import (
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archiver/archiverpb"
+	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/condition"
 )
@@ -44,6 +45,8 @@ type Status struct {
 	// PendingBases is the number of bases that this node is uploading.
 	PendingBases int
 	Requests     *store.Counters // of this node, since startup
+	// FullCheck is empty unless this node is the writer.
+	FullCheck archivereport.CheckState
 }
 
 // Status returns the state of the archive. It makes no request.
@@ -55,6 +58,9 @@ func (a *Archiver) Status() Status {
 	}
 	s.Head, _, _ = archive.ParseManifestName(image.Archive.Head)
 	a.heads.view(func(head, _ *archive.Catalog) { s.Summary, s.SummaryHead = head.Summary(), head.Number() })
+	if w := a.writer.Load(); w != nil {
+		s.FullCheck = w.check.state(s.SummaryHead)
+	}
 	if bases := a.bases.Load(); bases != nil {
 		s.PendingBases = len(*bases)
 	}

@@ -18,12 +18,12 @@ var errNotWriter = errors.New("the active controller has changed; try again")
 type writer struct {
 	*Archiver
 	points pointTaker
+	check  fullCheck
 	tasks  chan task
 	done   <-chan struct{}
 
 	// Only the goroutine of run uses these fields.
-	consumed         positions // at the last point that has left the queue
-	isCheckRequested bool
+	consumed positions // at the last point that has left the queue
 }
 
 // task is a Flush, TakeOver or Check request, which the writer's goroutine carries out.

@@ -34,7 +34,20 @@ type Report struct {
 	OpenGaps int    `json:"open_gaps"`
 
 	Requests map[string]Usage `json:"requests"` // of this node since startup: put, get, list and delete
+
+	// FullCheck is the state of the last `archive check` since the node became the writer. Other nodes leave it out.
+	FullCheck CheckState `json:"full_check,omitempty"`
 }
+
+// CheckState is the state of a requested check of the whole archive.
+type CheckState string
+
+// The states of a check.
+const (
+	CheckNotRequested CheckState = "not-requested"
+	CheckRunning      CheckState = "running"
+	CheckFinished     CheckState = "finished" // Catalog.Damaged has its result
+)
 
 // Catalog describes the content of the archive.
 type Catalog struct {

@@ -257,7 +257,7 @@ func TestFillResumes(t *testing.T) {
 		}
 		return perform()
 	})
-	plan = must(Load(t.Context(), WithRetry(s.store, Retry{}), plan.Source))
+	plan = must(Load(t.Context(), store.WithRetry(s.store, store.Retry{}), plan.Source))
 	errInterrupted := errors.New("interrupted")
 	for writes := int64(0); ; writes++ {
 		n := newNode(t, plan, false)

@@ -55,34 +55,14 @@ func realS3(t *testing.T) Location {
 	return l
 }
 
-// retrying repeats the requests that a server answers with InternalError. S3 permits that answer at any time, and the
-// callers of a store retry. SeaweedFS gives it to the requests in flight whenever it reconnects to its own filer.
-type retrying struct{ Store }
+// retryingPuts repeats the requests that a server answers with InternalError, including PUTs. S3 permits that answer at
+// any time. SeaweedFS gives it to the requests in flight whenever it reconnects to its own filer.
+type retryingPuts struct{ Store }
 
-func retryInternalError[T any](request func() (T, error)) (result T, err error) {
-	for range 10 {
-		if result, err = request(); err == nil || !strings.Contains(err.Error(), "answered InternalError") {
-			break
-		}
-	}
-	return result, err
-}
+func withRetries(s Store) Store { return retryingPuts{WithRetry(s, Retry{Attempts: 10})} }
 
-func (s retrying) Put(ctx context.Context, name string, data []byte) error {
-	_, err := retryInternalError(func() (any, error) { return nil, s.Store.Put(ctx, name, data) })
-	return err
-}
-
-func (s retrying) Get(ctx context.Context, name string, offset, length int64) ([]byte, error) {
-	return retryInternalError(func() ([]byte, error) { return s.Store.Get(ctx, name, offset, length) })
-}
-
-func (s retrying) List(ctx context.Context, dir string) ([]Entry, error) {
-	return retryInternalError(func() ([]Entry, error) { return s.Store.List(ctx, dir) })
-}
-
-func (s retrying) Delete(ctx context.Context, name string) error {
-	_, err := retryInternalError(func() (any, error) { return nil, s.Store.Delete(ctx, name) })
+func (s retryingPuts) Put(ctx context.Context, name string, data []byte) error {
+	_, err := repeat(ctx, Retry{Attempts: 10}, nil, func() (any, error) { return nil, s.Store.Put(ctx, name, data) })
 	return err
 }
 
@@ -94,7 +74,7 @@ func TestContract(t *testing.T) {
 		"memory":    func(*testing.T) Store { return NewMemory() },
 		"directory": func(t *testing.T) Store { return mustOpen(t, t.TempDir(), patient) },
 		"fake S3":   func(t *testing.T) Store { return mustOpen(t, newFakeS3(t, nil).url, patient) },
-		"real S3":   func(t *testing.T) Store { return retrying{mustOpen(t, realS3(t).String(), patient)} },
+		"real S3":   func(t *testing.T) Store { return withRetries(mustOpen(t, realS3(t).String(), patient)) },
 	}
 	checks := map[string]func(*testing.T, Store){
 		"ranges": checkRanges, "listings": checkListings, "concurrency": checkConcurrency, "clock": checkClock,

@@ -39,7 +39,7 @@ func (c *Counters) add(op Operation, bytes int, err error) {
 	u := c.usage[op]
 	if u.Requests++; err == nil {
 		u.Bytes += int64(bytes)
-	} else if !errors.Is(err, ErrNotFound) && !errors.Is(err, context.Canceled) {
+	} else if !IsUnusable(err) && !errors.Is(err, context.Canceled) {
 		u.Failures++
 	}
 	c.usage[op] = u

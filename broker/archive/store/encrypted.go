@@ -9,7 +9,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os"
+	"strings"
+	"unicode"
 
 	"filippo.io/age"
 	"golang.org/x/crypto/chacha20poly1305"
@@ -41,13 +42,29 @@ type encrypted struct {
 // Encrypt returns a store that encrypts the objects of s. keyFile holds age identities, as age-keygen writes them. The
 // first one encrypts, and all decrypt.
 func Encrypt(s Store, keyFile string) (Store, error) {
-	text, err := os.ReadFile(keyFile)
+	text, err := readText(keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("read the archive's key file: %w", err)
 	}
+	const form = "each line must be a comment or a complete AGE-SECRET-KEY, as `chronik archive keygen` and " +
+		"age-keygen write it"
 	e := &encrypted{Store: s, keyFile: keyFile}
-	// The error is not passed on, because it may quote a part of a key.
-	if e.identities, err = age.ParseIdentities(bytes.NewReader(text)); err == nil {
+	for i, line := range strings.Split(text, "\n") {
+		// A key that was pasted from a password manager or a wiki can have visible and invisible spaces, and quotes.
+		line = strings.TrimFunc(line, func(r rune) bool {
+			return unicode.IsSpace(r) || unicode.In(r, unicode.Cf, unicode.Quotation_Mark) || r == '`'
+		})
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		identities, err := age.ParseIdentities(strings.NewReader(line))
+		if err != nil {
+			// The error is not passed on, because it may quote a part of a key.
+			return nil, fmt.Errorf("%s is not a key file: line %d is invalid; %s", keyFile, i+1, form)
+		}
+		e.identities = append(e.identities, identities...)
+	}
+	if len(e.identities) > 0 {
 		switch first := e.identities[0].(type) {
 		case *age.X25519Identity:
 			e.recipient = first.Recipient()
@@ -56,8 +73,7 @@ func Encrypt(s Store, keyFile string) (Store, error) {
 		}
 	}
 	if e.recipient == nil {
-		return nil, fmt.Errorf("%s is not a key file: each line must be a comment or a complete AGE-SECRET-KEY, "+
-			"as `chronik archive keygen` and age-keygen write it", keyFile)
+		return nil, fmt.Errorf("%s is not a key file: it has no key; %s", keyFile, form)
 	}
 	return e, nil
 }

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,6 +28,8 @@ type s3 struct {
 	Location
 	options Options
 	core    *minio.Core
+	// newCore returns a client like core, for a region and with a wrapper around the transport.
+	newCore func(region string, wrap *pageTransport) (*minio.Core, error)
 }
 
 // request runs perform with a deadline, and explains its error.
@@ -39,8 +42,7 @@ func (s *s3) request(
 	ctx, timer, stop := withDeadline(ctx, deadlineFor(s.options.Timeout, size))
 	defer stop()
 	err := perform(ctx, timer)
-	// The client ends a listing without an error when the context ends, so the result must not be used then.
-	if ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	} else if err != nil {
 		err = s.explain(op, err)
@@ -100,31 +102,85 @@ func (s *s3) Get(ctx context.Context, name string, offset, length int64) (data [
 	return data, nil
 }
 
-// List implements Store.
-func (s *s3) List(ctx context.Context, dir string) (entries []Entry, err error) {
-	err = s.request(ctx, List, dir, 0, func(ctx context.Context, timer *time.Timer) error {
-		seen := map[string]bool{}
-		options := minio.ListObjectsOptions{Prefix: s.Prefix + dir, FetchOwner: new(false)}
-		for o := range s.core.ListObjectsIter(ctx, s.Bucket, options) {
-			if o.Err != nil {
-				return o.Err
-			}
-			// Some servers list the directory itself.
-			name, ok := strings.CutPrefix(o.Key, s.Prefix)
-			if !ok || name == dir || seen[name] {
-				continue
-			}
-			// Each page has its own deadline. A server that repeats a page makes no progress, and times out.
-			seen[name] = true
-			timer.Reset(s.options.Timeout)
-			entries = append(entries, Entry{Name: name, Size: o.Size, Modified: o.LastModified})
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
+// offlineClasses are the storage classes whose objects cannot be read at once. A listing does not show the offline
+// tiers of the class INTELLIGENT_TIERING.
+var offlineClasses = []string{"GLACIER", "DEEP_ARCHIVE"}
+
+// List implements Store. Each page is a request with its own deadline, because Amazon S3 can send any number of empty
+// pages while it skips delete markers.
+func (s *s3) List(ctx context.Context, dir string) ([]Entry, error) {
+	l, isContinued := ctx.Value(listingKey{}).(*listing)
+	if !isContinued {
+		l = &listing{}
 	}
-	return sortEntries(entries), nil
+	for {
+		token := ""
+		if len(l.tokens) > 0 {
+			token = l.tokens[len(l.tokens)-1]
+		}
+		var page minio.ListBucketV2Result
+		err := s.request(ctx, List, dir, 0, func(ctx context.Context, _ *time.Timer) (err error) {
+			page, _, err = s.listPage(ctx, dir, token, 0)
+			if err == nil && page.IsTruncated && slices.Contains(l.tokens, page.NextContinuationToken) {
+				return describe(errSettings, "the server repeats a page of the listing; check the server's log")
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range page.CommonPrefixes {
+			page.Contents = append(page.Contents, minio.ObjectInfo{Key: p.Prefix})
+		}
+		for _, o := range page.Contents {
+			// Some servers list the directory itself.
+			if name, ok := strings.CutPrefix(o.Key, s.Prefix); ok && name != dir {
+				e := Entry{Name: name, Size: o.Size, Modified: o.LastModified}
+				if slices.Contains(offlineClasses, o.StorageClass) {
+					e.OfflineClass = o.StorageClass
+				}
+				l.entries = append(l.entries, e)
+			}
+		}
+		if !page.IsTruncated {
+			// Some servers list a directory on several pages.
+			return slices.CompactFunc(sortEntries(l.entries), func(a, b Entry) bool { return a.Name == b.Name }), nil
+		}
+		l.tokens = append(l.tokens, page.NextContinuationToken)
+	}
+}
+
+// listPage requests one page of a listing, and also returns the Date header of the response.
+func (s *s3) listPage(
+	ctx context.Context, dir, token string, maxKeys int,
+) (page minio.ListBucketV2Result, date string, err error) {
+	// This makes a request only the first time, and only if no region is configured.
+	region, err := s.core.GetBucketLocation(ctx, s.Bucket)
+	if err != nil {
+		return page, "", err
+	}
+	transport := &pageTransport{ctx: ctx}
+	core, err := s.newCore(region, transport)
+	if err == nil {
+		page, err = core.ListObjectsV2(s.Bucket, s.Prefix+dir, "", token, "/", maxKeys)
+	}
+	return page, transport.date, err
+}
+
+// pageTransport supplies the context of a request for one page. The only call of the client that takes a continuation
+// token does not take a context.
+type pageTransport struct {
+	http.RoundTripper
+	ctx  context.Context
+	date string // the Date header of the response
+}
+
+func (t *pageTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := t.RoundTripper.RoundTrip(request.WithContext(t.ctx))
+	if err == nil {
+		t.date = response.Header.Get("Date")
+	}
+	return response, err
 }
 
 // Delete implements Store.
@@ -138,19 +194,12 @@ func (s *s3) Delete(ctx context.Context, name string) error {
 	})
 }
 
-// dateKey is the context key of a *string that receives the Date header of the response.
-type dateKey struct{}
-
 // Now implements Store. It returns the Date header of a listing, which has a resolution of one second.
 func (s *s3) Now(ctx context.Context) (now time.Time, err error) {
-	err = s.request(ctx, readClock, "", 0, func(ctx context.Context, _ *time.Timer) (err error) {
-		var date string
-		options := minio.ListObjectsOptions{Prefix: s.Prefix, MaxKeys: 1, FetchOwner: new(false)}
-		for o := range s.core.ListObjectsIter(context.WithValue(ctx, dateKey{}, &date), s.Bucket, options) {
-			if o.Err != nil {
-				return o.Err
-			}
-			break
+	err = s.request(ctx, readClock, "", 0, func(ctx context.Context, _ *time.Timer) error {
+		_, date, err := s.listPage(ctx, "", "", 1)
+		if err != nil {
+			return err
 		}
 		if now, err = http.ParseTime(date); err != nil {
 			return errors.New("the server's response has no valid Date header")
@@ -167,9 +216,6 @@ func (c responseChecker) RoundTrip(request *http.Request) (*http.Response, error
 	response, err := c.RoundTripper.RoundTrip(request)
 	if err != nil {
 		return nil, err
-	}
-	if date, ok := request.Context().Value(dateKey{}).(*string); ok {
-		*date = response.Header.Get("Date")
 	}
 	if response.StatusCode != http.StatusNotFound {
 		return response, nil
@@ -191,7 +237,7 @@ func (s *s3) explain(op Operation, err error) error {
 	var transport *url.Error
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
-		return fmt.Errorf("%w; for a private certificate authority, add ca=FILE to the URL", certificate)
+		return describe(errSettings, "%v; for a private certificate authority, add ca=FILE to the URL", certificate)
 	} else if errors.As(err, &transport) {
 		return fmt.Errorf("%w; check that an S3 server answers at %s", transport.Err, s.core.EndpointURL())
 	}
@@ -202,15 +248,20 @@ func (s *s3) explain(op Operation, err error) error {
 		return err
 	case r.Code == minio.NoSuchKey && op == Get:
 		return ErrNotFound
+	case r.Code == "InvalidObjectState":
+		return ErrOffline
 	case r.Code == minio.NoSuchBucket:
 		return describe(fs.ErrNotExist, "the bucket %s does not exist; check its name, or create it", s.Bucket)
 	case r.Code == "RequestTimeTooSkewed":
-		return fmt.Errorf("%s; correct the clock of this machine", answer)
+		return describe(errSettings, "%s; correct the clock of this machine", answer)
 	case r.Code == minio.AuthorizationHeaderMalformed || r.StatusCode == http.StatusMovedPermanently:
-		return fmt.Errorf("%s; set region=%s in the URL", answer, cmp.Or(r.Region, "NAME"))
+		return describe(errSettings, "%s; set region=%s in the URL", answer, cmp.Or(r.Region, "NAME"))
 	case r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized || r.Code == "ExpiredToken":
 		return describe(fs.ErrPermission, "access is denied (%s); check the keys, and that they allow s3:ListBucket, "+
-			"s3:GetObject and, for a node, s3:PutObject and s3:DeleteObject", answer)
+			"s3:GetObject and, for a node, s3:PutObject and s3:DeleteObject; SSE-KMS also needs kms:Decrypt and "+
+			"kms:GenerateDataKey", answer)
+	case r.StatusCode == http.StatusServiceUnavailable || r.StatusCode == http.StatusTooManyRequests:
+		return fmt.Errorf("the server answered %s; it is overloaded or limits the rate of requests", answer)
 	}
 	return fmt.Errorf("the server answered %s; check the server's log", answer)
 }

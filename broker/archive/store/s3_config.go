@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -14,9 +13,7 @@ import (
 	"strings"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
-	"gopkg.in/ini.v1"
 )
 
 const (
@@ -74,7 +71,7 @@ func parseEndpoint(raw string) (*url.URL, error) {
 
 func newS3(l Location, o Options) (*s3, error) {
 	endpoint, err := parseEndpoint(
-		cmp.Or(l.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), awsEndpoint))
+		cmp.Or(l.Endpoint, getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), awsEndpoint))
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
 	}
@@ -102,62 +99,24 @@ func newS3(l Location, o Options) (*s3, error) {
 	if err != nil {
 		return nil, err
 	}
-	core, err := minio.NewCore(endpoint.Host, &minio.Options{
-		Creds: keys, Secure: secure, Transport: responseChecker{transport}, MaxRetries: 1,
-		Region: cmp.Or(l.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &s3{Location: l, options: o, core: core}, nil
-}
-
-// findCredentials returns static keys. It asks the instance metadata service or STS only if the URL says so.
-func findCredentials(l Location, o Options) (*credentials.Credentials, error) {
-	if l.Credentials == "role" {
-		return credentials.New(&credentials.IAM{Client: &http.Client{Timeout: o.Timeout}}), nil
-	}
-	file := credentialsFile(l.Credentials)
-	if file == "" {
-		id, secret := os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY")
-		if id != "" && secret != "" {
-			return credentials.NewStaticV4(id, secret, os.Getenv("AWS_SESSION_TOKEN")), nil
+	// The client would otherwise replace every name of Amazon S3 by its dual-stack one, which a VPC endpoint for IPv4
+	// does not serve.
+	isDualStack := strings.Contains(endpoint.Host, ".dualstack.") ||
+		strings.EqualFold(getenv("AWS_USE_DUALSTACK_ENDPOINT"), "true")
+	s := &s3{Location: l, options: o}
+	s.newCore = func(region string, wrap *pageTransport) (*minio.Core, error) {
+		options := &minio.Options{
+			Creds: keys, Secure: secure, Transport: responseChecker{transport}, MaxRetries: 1, Region: region,
 		}
-		home, _ := os.UserHomeDir() // without a home directory, the file is not found
-		file = credentialsFile(cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), home+"/.aws/credentials"))
-		if _, err := os.Stat(string(file)); err != nil || id != "" || secret != "" {
-			return nil, describe(fs.ErrPermission, "there are no keys for S3; %s", howToSetKeys)
+		if wrap != nil {
+			wrap.RoundTripper, options.Transport = options.Transport, wrap
 		}
+		core, err := minio.NewCore(endpoint.Host, options)
+		if err == nil {
+			core.SetS3EnableDualstack(isDualStack)
+		}
+		return core, err
 	}
-	_, err := file.Retrieve()
-	return credentials.New(file), err
-}
-
-// credentialsFile provides the static keys of an AWS credentials file. It reads the file for every request, so that
-// keys can be rotated without a restart. The client's own provider would also run programs and call single sign-on.
-type credentialsFile string
-
-func (f credentialsFile) IsExpired() bool { return true }
-
-func (f credentialsFile) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	return f.Retrieve()
-}
-
-func (f credentialsFile) Retrieve() (credentials.Value, error) {
-	text, err := os.ReadFile(string(f))
-	if err != nil {
-		return credentials.Value{}, fmt.Errorf("read the credentials file: %w", err)
-	}
-	profile := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
-	v := credentials.Value{SignerType: credentials.SignatureV4}
-	// A syntax error is not passed on, because it quotes a line of the file.
-	if file, err := ini.Load(text); err == nil {
-		value := func(key string) string { return file.Section(profile).Key(key).String() }
-		v.AccessKeyID, v.SecretAccessKey = value("aws_access_key_id"), value("aws_secret_access_key")
-		v.SessionToken = value("aws_session_token")
-	}
-	if v.AccessKeyID == "" || v.SecretAccessKey == "" {
-		return v, fmt.Errorf("%s needs a section [%s] with aws_access_key_id and aws_secret_access_key", f, profile)
-	}
-	return v, nil
+	s.core, err = s.newCore(cmp.Or(l.Region, getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION")), nil)
+	return s, err
 }

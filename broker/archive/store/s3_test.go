@@ -1,10 +1,7 @@
 package store
 
 import (
-	"bytes"
 	"context"
-	"crypto/md5"
-	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -15,17 +12,18 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"chronik.dev/chronik/test/fakes3"
 )
 
-// fakeS3 serves a Memory store as a bucket. Its listings have two entries per page, in reverse order.
+// fakeS3 is a server whose listings have two entries per page.
 type fakeS3 struct {
+	*fakes3.Bucket
 	url      string
-	objects  *Memory
 	requests atomic.Int32
 }
 
@@ -36,6 +34,8 @@ func useTestKeys(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test-secret")
 	t.Setenv("AWS_PROFILE", "")
+	t.Setenv("AWS_DEFAULT_PROFILE", "")
+	t.Setenv("AWS_CONFIG_FILE", filepath.Join(t.TempDir(), "absent"))
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", filepath.Join(t.TempDir(), "absent"))
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 }
@@ -46,7 +46,7 @@ func urlOf(server *httptest.Server) string {
 
 func newFakeS3(t *testing.T, intercept interceptor) *fakeS3 {
 	useTestKeys(t)
-	f := &fakeS3{objects: NewMemory()}
+	f := &fakeS3{Bucket: fakes3.New(2)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if f.requests.Add(1); intercept == nil {
 			f.ServeHTTP(w, r)
@@ -57,55 +57,6 @@ func newFakeS3(t *testing.T, intercept interceptor) *fakeS3 {
 	t.Cleanup(server.Close)
 	f.url = urlOf(server)
 	return f
-}
-
-func writeS3Error(w http.ResponseWriter, status int, code string) {
-	w.WriteHeader(status)
-	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>text</Message></Error>", code)
-}
-
-func (f *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name := strings.TrimPrefix(r.URL.Path, "/bucket/")
-	switch {
-	case r.Method == http.MethodPut:
-		data, _ := io.ReadAll(r.Body)
-		if sum := md5.Sum(data); r.Header.Get("Content-MD5") != base64.StdEncoding.EncodeToString(sum[:]) {
-			writeS3Error(w, http.StatusBadRequest, "BadDigest")
-			return
-		}
-		_ = f.objects.Put(r.Context(), name, data)
-	case r.Method == http.MethodDelete:
-		_ = f.objects.Delete(r.Context(), name)
-		w.WriteHeader(http.StatusNoContent)
-	case name == "":
-		f.list(w, r)
-	default:
-		if data, err := f.objects.Get(r.Context(), name, 0, ToEnd); err != nil {
-			writeS3Error(w, http.StatusNotFound, "NoSuchKey")
-		} else {
-			http.ServeContent(w, r, "", time.Now(), bytes.NewReader(data))
-		}
-	}
-}
-
-func (f *fakeS3) list(w http.ResponseWriter, r *http.Request) {
-	entries, _ := f.objects.List(r.Context(), r.FormValue("prefix"))
-	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.Name <= r.FormValue("continuation-token") })
-	fmt.Fprint(w, "<ListBucketResult>")
-	if len(entries) > 2 {
-		entries = entries[:2]
-		fmt.Fprintf(w, "<IsTruncated>true</IsTruncated><NextContinuationToken>%s</NextContinuationToken>",
-			entries[1].Name)
-	}
-	for _, e := range slices.Backward(entries) {
-		if strings.HasSuffix(e.Name, "/") {
-			fmt.Fprintf(w, "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>", e.Name)
-		} else {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified></Contents>",
-				e.Name, e.Size, e.Modified.Format(time.RFC3339))
-		}
-	}
-	fmt.Fprint(w, "</ListBucketResult>")
 }
 
 func TestS3Errors(t *testing.T) {
@@ -127,7 +78,7 @@ func TestS3Errors(t *testing.T) {
 				if c.code == "" {
 					http.NotFound(w, r)
 				} else {
-					writeS3Error(w, c.status, c.code)
+					fakes3.WriteError(w, c.status, c.code)
 				}
 			})
 			expectFailure(t, f.url, Options{}, c.kind, c.advice)
@@ -177,7 +128,7 @@ func writeFile(t *testing.T, name, content string) string {
 
 func TestS3CertificateAuthority(t *testing.T) {
 	useTestKeys(t)
-	server := httptest.NewUnstartedServer(&fakeS3{objects: NewMemory()})
+	server := httptest.NewUnstartedServer(fakes3.New(2))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()

@@ -11,7 +11,7 @@ import (
 )
 
 // Store is a set of named objects. Names are paths with "/" as the separator, relative to the root of the archive.
-// Implementations are safe for concurrent use, do not retry, and return when ctx ends.
+// Implementations are safe for concurrent use, and return when ctx ends. Only WithRetry repeats a request.
 type Store interface {
 	// Put writes a new object durably. After an error the object may or may not exist. The store does not retain data.
 	Put(ctx context.Context, name string, data []byte) error
@@ -35,6 +35,9 @@ type Entry struct {
 	Name     string // relative to the root; the name of a directory ends in "/"
 	Size     int64  // as stored, which includes the overhead of encryption
 	Modified time.Time
+	// OfflineClass is the storage class of the object if that class is offline. Such an object can be read only while a
+	// temporary copy of it exists.
+	OfflineClass string
 }
 
 // Errors that describe an object. Any other error means that the store did not answer, and says nothing about it.
@@ -46,4 +49,16 @@ var (
 	// ErrKey means that the object is encrypted, and that no configured key opens it. A corrupt header has the same
 	// effect.
 	ErrKey = errors.New("no configured key decrypts the object")
+	// ErrOffline means that the object is in an offline storage class, from which an operator must retrieve it.
+	ErrOffline = errors.New("the object is in an offline storage class")
 )
+
+// OfflineAdvice is the next step after ErrOffline.
+const OfflineAdvice = "retrieve the archive's offline objects with `aws s3api restore-object`, copy them to an online " +
+	"class, and remove the lifecycle rule or the tiering that moved them"
+
+// IsUnusable reports whether err is one of the errors that describe an object.
+func IsUnusable(err error) bool {
+	return errors.Is(err, ErrNotFound) || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrKey) ||
+		errors.Is(err, ErrOffline)
+}

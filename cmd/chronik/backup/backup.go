@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -48,6 +49,9 @@ func (s *source) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.keyFile, "key-file", "", "the `FILE` with the keys of an encrypted archive")
 }
 
+// commandRetry lets a command outlast ten seconds of errors or throttling, or one request that times out.
+var commandRetry = store.Retry{Within: 15 * time.Second, Pause: 100 * time.Millisecond}
+
 // open loads the archive at a URL, read-only.
 func (s *source) open(ctx context.Context, url string) (*archive.Archive, error) {
 	location, err := store.ParseURL(url)
@@ -59,7 +63,7 @@ func (s *source) open(ctx context.Context, url string) (*archive.Archive, error)
 	if err != nil {
 		return nil, err
 	}
-	opened, err := archive.Open(ctx, objects)
+	opened, err := archive.Open(ctx, store.WithRetry(objects, commandRetry))
 	return opened, s.explain(err)
 }
 
@@ -80,6 +84,8 @@ func (s *source) explain(err error) error {
 		return fmt.Errorf("%s: %w; use the cluster's chronik.archive.url", s.url, err)
 	case errors.Is(err, store.ErrKey) && s.keyFile == "":
 		return output.Errorf(code, "%s is encrypted; name its key file with --key-file", s.url)
+	case errors.Is(err, store.ErrOffline):
+		return fmt.Errorf("%s: %w; %s", s.url, err, store.OfflineAdvice)
 	case isMissing:
 		return fmt.Errorf("%s: %w; to find the points that are intact, run: %s --deep", s.url, err, s.command("verify"))
 	case code == output.ExitRefused, code == output.ExitVersion, errors.Is(err, archive.ErrNoPoint),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -32,8 +33,8 @@ and checks its checksums, which downloads the whole archive. The cluster may kee
 For missing or corrupt objects, the command lists the offsets that are lost and the points that
 cannot be restored.
 
-Exit codes: 0 clean, 3 corrupt, 12 no archive at URL, 13 denied or no matching key, 15 unknown format
-version.`,
+Exit codes: 0 clean, 3 corrupt, 12 no archive at URL, 13 denied, no matching key or an object in an
+offline storage class, 15 unknown format version.`,
 		Example: `  chronik archive verify /mnt/backup/prod
   chronik archive verify s3://backups/prod --deep --key-file archive.key`,
 		Args: cobra.ExactArgs(1),
@@ -88,6 +89,8 @@ type objectFinding struct {
 	Verdict finding.Verdict `json:"verdict"`
 	Object  string          `json:"object"`
 	Reason  string          `json:"reason"`
+	// Offline is set if the object is in an offline storage class. That is a notice while it has a temporary copy.
+	Offline bool `json:"offline,omitempty"`
 }
 
 // lostOffsets are offsets that no intact pack holds.
@@ -185,7 +188,8 @@ func newVerification(a *archive.Archive, r *archive.Report, replaced []archive.D
 	}
 	for _, d := range replaced {
 		v.Findings = append(v.Findings, objectFinding{
-			finding.Notice, d.Object, "the cluster pruned or replaced the object during the check",
+			Verdict: finding.Notice, Object: d.Object,
+			Reason: "the cluster pruned or replaced the object during the check",
 		})
 	}
 	for _, d := range r.Damage {
@@ -193,10 +197,28 @@ func newVerification(a *archive.Archive, r *archive.Report, replaced []archive.D
 			v.Findings = append(v.Findings, findingOf(d))
 		}
 	}
+	v.addStorageClasses(r.Offline)
 	for _, l := range r.Losses {
 		v.Lost = append(v.Lost, lostOffsets{l.Topic, l.ID.Partition, l.First, l.End - 1, pointRanges(l.Points)})
 	}
 	return v
+}
+
+// addStorageClasses names the class of each offline object, and adds a notice for those without a finding.
+func (v *verification) addStorageClasses(classes map[string]string) {
+	others := maps.Clone(classes)
+	for i, f := range v.Findings {
+		if delete(others, f.Object); f.Offline && classes[f.Object] != "" {
+			v.Findings[i].Reason += " (" + classes[f.Object] + ")"
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(others)) {
+		v.Findings = append(v.Findings, objectFinding{
+			Verdict: finding.Notice, Object: name, Offline: true,
+			Reason: "the object is in the offline storage class " + classes[name] + ", so it can be read only " +
+				"while a temporary copy exists",
+		})
+	}
 }
 
 func findingOf(d archive.Damage) objectFinding {
@@ -205,7 +227,7 @@ func findingOf(d archive.Damage) objectFinding {
 	if i := strings.LastIndex(f.Reason, d.Object+": "); i >= 0 {
 		f.Reason = f.Reason[i+len(d.Object+": "):]
 	}
-	if errors.Is(d.Err, store.ErrKey) {
+	if f.Offline = errors.Is(d.Err, store.ErrOffline); f.Offline || errors.Is(d.Err, store.ErrKey) {
 		f.Verdict = finding.NoAccess
 	}
 	return f
@@ -213,7 +235,7 @@ func findingOf(d archive.Damage) objectFinding {
 
 // reportedFinding describes damage that the cluster's own check has recorded in the catalog.
 func reportedFinding(d *archivepb.Damage) objectFinding {
-	return objectFinding{finding.Corrupt, d.Name, "the cluster's check reported: " + d.Reason}
+	return objectFinding{Verdict: finding.Corrupt, Object: d.Name, Reason: "the cluster's check reported: " + d.Reason}
 }
 
 // addReportedDamage adds the damage that the cluster has recorded and that a listing does not show.
@@ -266,14 +288,19 @@ func (v *verification) newestRestorable() uint64 {
 
 func (s *source) adviseAfterVerify(v *verification) (steps []string) {
 	deep := s.command("verify") + " --deep"
-	switch {
-	case v.Verdict == finding.Clean:
-		return []string{}
-	case v.Verdict == finding.NoAccess:
-		return []string{"use a key file with every key that the cluster has used; if it has them all, the headers of " +
-			"these objects are corrupt"}
-	case v.CostUnknown:
-		return []string{"find the affected offsets and points: " + deep}
+	steps = []string{}
+	if slices.ContainsFunc(v.Findings, func(f objectFinding) bool { return f.Offline }) {
+		steps = append(steps, store.OfflineAdvice+"; then run: "+deep)
+	}
+	switch worstVerdict(slices.DeleteFunc(slices.Clone(v.Findings), func(f objectFinding) bool { return f.Offline })) {
+	case finding.Clean:
+		return steps
+	case finding.NoAccess:
+		return append(steps, "use a key file with every key that the cluster has used; if it has them all, the headers "+
+			"of these objects are corrupt")
+	}
+	if v.CostUnknown {
+		return append(steps, "find the affected offsets and points: "+deep)
 	}
 	steps = append(steps, "if a copy or the bucket's versioning has these objects, put them back and run: "+deep)
 	steps = append(steps, "if the cluster still runs, have it upload the affected partitions again: chronik archive check")

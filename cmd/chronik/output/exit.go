@@ -116,6 +116,7 @@ var exitCauses = []struct {
 	{archive.ErrNoPoint, ExitNotFound},
 	{archive.ErrNewerVersion, ExitVersion},
 	{store.ErrKey, ExitDenied},
+	{store.ErrOffline, ExitDenied},
 	{store.ErrCorrupt, ExitCorrupt},
 	{store.ErrNotFound, ExitCorrupt}, // an object is read only if the archive refers to it
 	{recovery.ErrFormat, ExitVersion},

@@ -141,6 +141,8 @@ func explainRestore(err error) error {
 		next = "restore it without chronik.archive.key.file"
 	case errors.Is(err, store.ErrKey):
 		next = "set chronik.archive.key.file to the archive's key file"
+	case errors.Is(err, store.ErrOffline):
+		next = store.OfflineAdvice
 	case code == output.ExitRefused, code == output.ExitVersion, errors.Is(err, archive.ErrNoPoint),
 		errors.Is(err, broker.ErrStoreSettings):
 		return failure // these errors have their next step
