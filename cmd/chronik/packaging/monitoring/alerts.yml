@@ -6,14 +6,24 @@ groups:
   - name: chronik-nodes
     rules:
       - alert: ChronikNodeDown
-        expr: up{job=~"chronik.*"} == 0
+        # A deleted pod is no longer a target, so it has no series `up`. The other nodes then know more nodes than the
+        # job has targets. If no target is left, the alert fires for an hour.
+        expr: >-
+          up{job=~"chronik.*"} == 0
+          or (
+            max by (job) (sum by (job, instance) (chronik_cluster_nodes)) > count by (job) (up{job=~"chronik.*"})
+            and max by (job) (chronik_cluster_nodes{state!="up"}) > 0
+          )
+          or (count by (job) (last_over_time(up{job=~"chronik.*"}[1h])) unless on (job) up)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The node at {{ $labels.instance }} does not respond to scrapes.
+          summary: >-
+            {{ if $labels.instance }}The node at {{ $labels.instance }} does not respond to scrapes.{{ else }}A node of
+            {{ $labels.job }} is down, and is no longer a target of Prometheus.{{ end }}
           next_step: >-
             Run `chronik cluster status` to see the effect on clients. On the node's host, read
-            `journalctl -u chronik` and start the node.
+            `journalctl -u chronik` and start the node. On Kubernetes, run `kubectl describe statefulset`.
 
       - alert: ChronikNodeNotReady
         expr: chronik_node_ready == 0
