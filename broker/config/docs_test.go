@@ -58,7 +58,8 @@ A properties file uses Java's syntax and escapes. Its encoding is UTF-8, UTF-16 
 
 After the prefix, a variable's name is the key in upper case, with ''_'' for a dot, ''__'' for an underscore and ''___''
 for a hyphen. ''CHRONIKD_LISTENER_NAME_SASL__SSL_SCRAM___SHA___512_CONNECTIONS_MAX_REAUTH_MS'' sets
-''listener.name.sasl_ssl.scram-sha-512.connections.max.reauth.ms''.
+''listener.name.sasl_ssl.scram-sha-512.connections.max.reauth.ms''. In Bitnami's ''KAFKA_CFG_LISTENER_NAME_…'', the
+listeners ''SASL_SSL'' and ''SASL_PLAINTEXT'' may also be written with one underscore.
 
 ''KAFKA_*'' variables are read as the images of Apache, Confluent and Bitnami read them. The startup log names those that
 are in effect, and a warning lists the others, such as ''KAFKA_HEAP_OPTS''. The variables that Kubernetes adds for

@@ -39,6 +39,11 @@ var serviceLink = regexp.MustCompile(`^\w+_(SERVICE_(HOST|PORT\w*)=|PORT_\d+_(TC
 // keyEscapes converts the rest of a variable's name to a key, as Kafka's images do.
 var keyEscapes = strings.NewReplacer("___", "-", "__", "_", "_", ".")
 
+// bitnamiListeners restores the two listener names in which Bitnami's image keeps a single underscore.
+var bitnamiListeners = strings.NewReplacer(
+	listenerPrefix+"sasl.ssl.", listenerPrefix+"sasl_ssl.",
+	listenerPrefix+"sasl.plaintext.", listenerPrefix+"sasl_plaintext.")
+
 // LoadEnv sets the values from environment variables, except those listed in skip. environ has the format of
 // os.Environ. CHRONIKD_* takes precedence over KAFKA_CFG_*, and that over KAFKA_*.
 //
@@ -57,6 +62,8 @@ func (c *Config) LoadEnv(environ []string, skip ...string) error {
 			var err error
 			if key := strings.ToLower(keyEscapes.Replace(rest)); prefix == EnvPrefix {
 				err = c.Set(key, value, Env, variablePlace+name)
+			} else if prefix == bitnamiPrefix && keyOf(key) == nil { // a listener named SASL keeps its ssl.* keys
+				err = c.setImageVariable(name, bitnamiListeners.Replace(key), value)
 			} else {
 				err = c.setImageVariable(name, key, value)
 			}
