@@ -38,6 +38,11 @@ var brokerSchema = []*Key{
 	key("chronik.log.format", String, "text",
 		"Format of the messages that the node logs to stderr: key=value pairs, or one JSON object per line.",
 		oneOfAnyCase("text", "json")),
+	key("chronik.maintenance.nodes", List, "",
+		"Nodes that wait at startup without opening their data directories, so that the offline tools can run in "+
+			"their containers. Such a node starts when its properties files no longer name it. A running node is not "+
+			"affected.",
+		nodeIDList),
 	key("broker.rack", String, "", "The node's rack. The replicas of a partition are spread across racks.", noDefault),
 	key("replica.selector.class", String, "",
 		"With Kafka's RackAwareReplicaSelector, a consumer that sets client.rack fetches from an in-sync replica in "+

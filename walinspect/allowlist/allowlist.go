@@ -28,7 +28,8 @@ func setOf(words string) map[string]bool {
 // textSettings are the settings whose values are allowed although they are neither numbers nor booleans.
 var textSettings = setOf(`advertised.listeners authorizer.class.name broker.rack chronik.admin.listener
 	chronik.admin.security.protocol chronik.advertised.peer.listener chronik.clock.confirmed chronik.local.copies
-	chronik.log.format chronik.log.level chronik.peer.listener chronik.peers cleanup.policy compression.type
+	chronik.log.format chronik.log.level chronik.maintenance.nodes chronik.peer.listener chronik.peers
+	cleanup.policy compression.type
 	follower.replication.throttled.replicas group.consumer.assignors group.consumer.migration.policy
 	group.coordinator.rebalance.protocols leader.replication.throttled.replicas listener.security.protocol.map
 	listeners log.cleanup.policy log.message.timestamp.type message.timestamp.type sasl.enabled.mechanisms

@@ -54,6 +54,18 @@ type server struct {
 	acceptLoops int        // accept loops whose result has not been received yet
 }
 
+func newServer(a *output.App, cfg *config.Config) *server {
+	events := admin.NewEvents(newLogHandler(a.Err, cfg))
+	return &server{
+		cfg:      cfg,
+		log:      slog.New(events),
+		started:  time.Now(),
+		process:  newProcessInfo(cfg.DataDir()),
+		events:   events,
+		failures: make(chan error, 8),
+	}
+}
+
 // runNode runs a node until it receives a signal or fails.
 func runNode(a *output.App, cfg *config.Config, restore *broker.RestoreOptions) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -63,16 +75,8 @@ func runNode(a *output.App, cfg *config.Config, restore *broker.RestoreOptions) 
 			err = nil // a signal takes precedence; the next startup rejoins
 		}
 	}()
-	events := admin.NewEvents(newLogHandler(a.Err, cfg))
-	s := &server{
-		cfg:      cfg,
-		restore:  restore,
-		log:      slog.New(events),
-		started:  time.Now(),
-		process:  newProcessInfo(cfg.DataDir()),
-		events:   events,
-		failures: make(chan error, 8),
-	}
+	s := newServer(a, cfg)
+	s.restore = restore
 	if limit := configureGC(); limit > 0 {
 		s.log.Info("using the container's memory limit", "bytes", limit)
 	}

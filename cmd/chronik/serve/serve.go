@@ -76,6 +76,12 @@ A misspelled key is an error, and the message suggests the closest valid key.`,
 			if err != nil {
 				return err
 			}
+			cfg, err = awaitEndOfMaintenance(a, cfg, func() (*config.Config, error) {
+				return o.resolveConfig(cmd, os.Environ())
+			})
+			if cfg == nil || err != nil {
+				return err
+			}
 			for {
 				if err = runNode(a, cfg, restoreOptions); !errors.Is(err, broker.ErrRestart) {
 					if explained := explainRestore(err); explained != nil {

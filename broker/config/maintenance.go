@@ -1,0 +1,27 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+)
+
+func nodeIDList(k *Key) {
+	k.Valid = "node IDs, comma separated"
+	k.check = func(text string) error {
+		for _, id := range splitList(text) {
+			if _, err := strconv.ParseUint(id, 10, 31); err != nil {
+				return fmt.Errorf("%q is not a node ID", id)
+			}
+		}
+		return nil
+	}
+}
+
+// IsInMaintenance reports whether chronik.maintenance.nodes names this node.
+func (c *Config) IsInMaintenance() bool {
+	return slices.ContainsFunc(splitList(c.text("chronik.maintenance.nodes")), func(text string) bool {
+		id, err := strconv.Atoi(text)
+		return err == nil && id == int(c.NodeID())
+	})
+}
