@@ -50,7 +50,7 @@ func main() {
 	case "engine":
 		err = runScenarios(&o)
 	default:
-		err = errors.Join(validateChart(&o), startEngine())
+		err = errors.Join(validateChart(&o), checkUpgradeGuard(), startEngine())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "containers:", err)

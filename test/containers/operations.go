@@ -4,13 +4,10 @@ package main
 
 import (
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -142,53 +139,56 @@ func (t *chartTest) shrinkToOne() error {
 	return t.underLoad("one", 0, func() error { return t.scaleDown(1, "--fewer-replicas") }, kgo.AlwaysRetryEOF())
 }
 
-// recoverQuorum loses the volumes of two pods, and recovers the cluster from the third with the manual's commands.
-func (t *chartTest) recoverQuorum() error {
-	if err := errors.Join(t.stopPod(0, syscall.SIGKILL), t.stopPod(1, syscall.SIGKILL), t.stopPod(2, syscall.SIGTERM),
-		os.RemoveAll(t.volume("data", 0)), os.RemoveAll(t.volume("data", 1))); err != nil {
+// inMaintenance restarts the last pod in maintenance, runs those of the manual's commands for that pod which begin with
+// a subcommand, and lets the node start in the same container.
+func (t *chartTest) inMaintenance(subcommand string) error {
+	text, err := os.ReadFile(manual)
+	if err != nil {
 		return err
 	}
-	// The StatefulSet has replaced the two pods, and they keep running throughout.
-	if err := errors.Join(t.startPod(0), t.startPod(1), t.runOfflineTools()); err != nil {
+	value := regexp.MustCompile(`--reuse-values --set-json '(maintenancePods=\[2\])'`).FindSubmatch(text)
+	pattern := regexp.MustCompile(`(?m)^    kubectl exec events-2 -- chronik (` + subcommand + ` .*)$`)
+	calls := pattern.FindAllSubmatch(text, -1)
+	if value == nil || len(calls) == 0 {
+		return fmt.Errorf("%s has no procedure for %s", manual, subcommand)
+	}
+	before := t.Spec.Template.Metadata.Annotations["checksum/pod"]
+	if err := t.render(append(t.values, "--set-json", string(value[1]))...); err != nil {
+		return err
+	} else if t.Spec.Template.Metadata.Annotations["checksum/pod"] != before {
+		return errors.New("maintenancePods would restart all pods")
+	}
+	if err := errors.Join(t.stopPod(2, syscall.SIGTERM), t.startPod(2)); err != nil {
 		return err
 	}
-	if err := t.startPod(2); err != nil {
+	if t.probe(2, t.Spec.Template.Spec.Containers[0].ReadinessProbe) == nil {
+		return errors.New("a pod in maintenance is ready")
+	}
+	for _, call := range calls {
+		if err := t.pod(2).exec(strings.Fields("chronik " + string(call[1]))...); err != nil {
+			return err
+		}
+	}
+	if err := t.render(t.values...); err != nil {
+		return err
+	}
+	if err := t.prepareVolume("settings", t.volume("settings", 2)); err != nil {
 		return err
 	}
 	return t.awaitReady(2, 0, 1)
 }
 
-// runOfflineTools runs each call of the manual's shell function in a container with the volume that it mounts.
-func (t *chartTest) runOfflineTools() error {
-	text, err := os.ReadFile(manual)
-	if err != nil {
+func (t *chartTest) runDoctor() error { return t.inMaintenance("doctor") }
+
+// recoverQuorum loses the volumes of two pods, and recovers the cluster from the third with the manual's commands.
+func (t *chartTest) recoverQuorum() error {
+	if err := errors.Join(t.stopPod(0, syscall.SIGKILL), t.stopPod(1, syscall.SIGKILL),
+		os.RemoveAll(t.volume("data", 0)), os.RemoveAll(t.volume("data", 1))); err != nil {
 		return err
 	}
-	var pod struct{ Spec podSpec }
-	overrides := regexp.MustCompile(`--overrides='([^']*)'`).FindSubmatch(text)
-	calls := regexp.MustCompile(`(?m)^    offline (.*)$`).FindAllSubmatch(text, -1)
-	if overrides == nil || len(calls) == 0 || json.Unmarshal(overrides[1], &pod) != nil {
-		return fmt.Errorf("%s has no valid procedure for the offline tools", manual)
+	// The StatefulSet has replaced the two pods, and they keep running throughout.
+	if err := errors.Join(t.startPod(0), t.startPod(1)); err != nil {
+		return err
 	}
-	mounts := map[string]string{}
-	for _, mount := range pod.Spec.Containers[0].VolumeMounts {
-		for _, v := range pod.Spec.Volumes {
-			if v.Name == mount.Name {
-				mounts[mount.MountPath] = filepath.Join(t.statefulSet.dir, v.PersistentVolumeClaim.ClaimName)
-			}
-		}
-	}
-	for _, call := range calls {
-		c, err := t.start(spec{
-			Hostname: "offline", Args: slices.Concat(t.image.entrypoint, strings.Fields(string(call[1]))),
-			Env: t.image.env, UID: t.image.uid, GID: t.image.gid, Mounts: mounts,
-		})
-		if err == nil {
-			err = t.awaitExit(c)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", call[1], err)
-		}
-	}
-	return nil
+	return t.inMaintenance("recover")
 }

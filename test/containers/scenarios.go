@@ -76,10 +76,19 @@ type chartTest struct {
 func (e *engine) testChart(o *options) error {
 	t := &chartTest{statefulSet: &statefulSet{engine: e, objects: map[string]map[string]string{}}, ledger: ledger.New()}
 	t.values = []string{"--set", chartValues}
-	if err := t.render(t.values...); err != nil {
+	if err := t.render(append(t.values, "--api-versions", "security.openshift.io/v1")...); err != nil {
 		return err
 	}
 	if err := t.createSecrets(o.bin); err != nil {
+		return err
+	}
+	if err := t.bootstrap([]int{0, 1, 2}); err != nil {
+		return fmt.Errorf("OpenShift: %w", err)
+	} else if user := t.pod(0).UID; user != assignedID {
+		return fmt.Errorf("OpenShift would reject the user %d", user)
+	}
+	fmt.Println("chart: the pods run with a user that OpenShift assigns")
+	if err := t.render(t.values...); err != nil {
 		return err
 	}
 	orders := [][]int{{2, 1, 0}}
@@ -101,6 +110,7 @@ func (e *engine) testChart(o *options) error {
 		// A killed node cannot reset its new connections, and by default franz-go does not retry after EOF on those.
 		{"lost volume", func() error { return t.underLoad("volume", 0, t.loseVolume, kgo.AlwaysRetryEOF()) }},
 		{"new addresses for all pods", t.replaceAllPods},
+		{"maintenance", func() error { return t.underLoad("tools", 0, t.runDoctor) }},
 		{recoveryStep, t.recoverQuorum},
 		{fivePodsStep, func() error { return t.underLoad("five", 0, t.growAndShrink) }},
 		{"large batches", func() error {

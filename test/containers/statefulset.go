@@ -21,6 +21,8 @@ import (
 const (
 	release   = "events"
 	namespace = "test"
+	// assignedID is the user and the group of a pod that names none.
+	assignedID = 1000650000
 )
 
 // manifest has the fields of the chart's objects that the scenarios use.
@@ -59,8 +61,6 @@ type podSpec struct {
 		Name      string
 		ConfigMap *struct{ Name string }
 		Secret    *struct{ SecretName string }
-
-		PersistentVolumeClaim struct{ ClaimName string }
 	}
 }
 
@@ -104,6 +104,10 @@ func (s *statefulSet) render(values ...string) error {
 		case "Service":
 			published[m.Metadata.Name] = m.Spec.PublishNotReadyAddresses
 		}
+	}
+	// OpenShift assigns an ID from the range of the namespace, for which the image has no user.
+	if ids := &s.Spec.Template.Spec.SecurityContext; ids.RunAsUser+ids.RunAsGroup+ids.FSGroup == 0 {
+		ids.RunAsUser, ids.RunAsGroup, ids.FSGroup = assignedID, assignedID, assignedID
 	}
 	// The scenarios start pods and publish their names without waiting until they are ready.
 	if !published[s.Spec.ServiceName] || s.Spec.PodManagementPolicy != "Parallel" {
@@ -179,7 +183,10 @@ func (s *statefulSet) prepareVolume(name, dir string) error {
 			files = s.objects[v.Secret.SecretName]
 		}
 		for file, content := range files {
-			if err := os.WriteFile(filepath.Join(dir, file), []byte(content), 0o440); err != nil {
+			// The kubelet also replaces a file atomically.
+			name := filepath.Join(dir, file)
+			err := errors.Join(os.WriteFile(name+".new", []byte(content), 0o440), os.Rename(name+".new", name))
+			if err != nil {
 				return err
 			}
 		}

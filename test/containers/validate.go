@@ -22,6 +22,8 @@ var everyValue = []string{
 	"--set", "extraEnv[0].name=E,extraEnv[0].value=e,extraVolumes[0].name=f,extraVolumes[0].secret.secretName=f",
 	"--set", "extraVolumeMounts[0].name=f,extraVolumeMounts[0].mountPath=/f,podAnnotations.g=h,nodeSelector.i=j",
 	"--set", `tolerations[0].operator=Exists,settings.chronik\.admin\.security\.protocol=SSL`,
+	"--set", "serviceAccount.create=true,serviceAccount.annotations.m=n,openShift=true,updateStrategy=OnDelete",
+	"--set", "maintenancePods={0,4}",
 	"--set-json", `affinity={"nodeAffinity":{}}`, "--set-json", `extraArgs=["--restore=s3://k/l?region=m"]`,
 }
 
@@ -87,7 +89,8 @@ func writeSchemas(dir, openAPI string) error {
 		}
 	}
 	for _, kind := range []string{
-		"core.v1.ConfigMap", "core.v1.Service", "apps.v1.StatefulSet", "policy.v1.PodDisruptionBudget",
+		"core.v1.ConfigMap", "core.v1.Service", "core.v1.ServiceAccount", "apps.v1.StatefulSet",
+		"policy.v1.PodDisruptionBudget",
 	} {
 		schema, err := json.Marshal(map[string]any{
 			"$ref": "#/definitions/io.k8s.api." + kind, "definitions": document.Definitions,

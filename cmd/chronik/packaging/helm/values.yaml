@@ -34,6 +34,20 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
+# The ordinals of pods that do not start their node, so that the offline tools can run in them, such as [2].
+maintenancePods: []
+# RollingUpdate restarts the pods after a change. With OnDelete, a pod gets the change only when you delete it.
+updateStrategy: RollingUpdate
+
+serviceAccount:
+  create: false
+  # Empty selects the name of the release if create is true, and otherwise the default account of the namespace.
+  name: ""
+  # Of the account that is created, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+# Leaves the user and the group to OpenShift. Helm detects OpenShift by itself, unless it renders without a cluster.
+openShift: false
+
 clusterDomain: cluster.local
 podAnnotations: {}
 nodeSelector: {}

@@ -73,3 +73,36 @@ httpGet:
   {{- end }}
 timeoutSeconds: 5
 {{- end }}
+
+{{/* The name of the pods' ServiceAccount, or nothing for the default one. */}}
+{{- define "chronik.serviceAccount" -}}
+{{- with .Values.serviceAccount }}{{ .name | default (.create | default false | ternary $.Release.Name "") }}{{ end }}
+{{- end }}
+
+{{/*
+Fails if a rolling update would restart a running pod while another one is down. The StatefulSet controller replaces
+pods from the highest ordinal down, and waits only for those that it has passed. The argument is a list of the context
+and the new value of checksum/pod.
+*/}}
+{{- define "chronik.checkUpdate" -}}
+{{- $root := first . }}{{ $checksum := last . }}
+{{- $pods := include "chronik.livePods" $root | fromJson }}
+{{- $down := "" }}
+{{- range $i := until (int $root.Values.replicas) }}
+{{- $name := printf "%s-%d" $root.Release.Name $i }}
+{{- $pod := get $pods (toString $i) | default dict }}
+{{- $isRunning := false }}{{ $isReady := false }}
+{{- if not ($pod.metadata).deletionTimestamp }}
+{{- range ($pod.status).containerStatuses }}
+{{- if and (eq .name "chronik") (hasKey (.state | default dict) "running") }}{{ $isRunning = true }}{{ end }}
+{{- end }}
+{{- range ($pod.status).conditions }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if and $down $isRunning (ne (dig "metadata" "annotations" "checksum/pod" "" $pod) $checksum) }}
+{{- fail (printf "%s is not ready, and this upgrade would also restart %s, which can cost the cluster its quorum. Wait until %s is ready. If it needs this change, upgrade with --set updateStrategy=OnDelete, delete only that pod, and upgrade with --set updateStrategy=RollingUpdate when it is ready" $down $name $down) }}
+{{- end }}
+{{- if not (or $down $isReady) }}{{ $down = $name }}{{ end }}
+{{- end }}
+{{- end }}
