@@ -241,11 +241,12 @@ func TestArchiveGivesWay(t *testing.T) {
 	for _, p := range points {
 		// A pack that was read before the compaction may still arrive. It has the value together with its tombstone.
 		isRevived := p.End > 1 && strings.Contains(p.records, "erased=") && !strings.Contains(p.records, "1:erased")
-		if p.Position.Incomplete || isRevived {
+		// The points of the outage are partial, and have no record that was written after them.
+		if isRevived || (p.Position.Incomplete && p.End > p.KnownEnd) {
 			t.Errorf("point %d at %v has %s", p.Number, p.Position, p.records)
 		}
 	}
-	if newest := points[len(points)-1]; newest.End != compacted.LogEnd() {
+	if newest := points[len(points)-1]; newest.End != compacted.LogEnd() || newest.Position.Incomplete {
 		t.Errorf("the newest point ends at %d, the log at %d", newest.End, compacted.LogEnd())
 	}
 	// A gap closes with a manifest, and the last gap may have been committed after the last manifest.

@@ -7,6 +7,9 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 )
 
+// maxReportedGaps limits the size of a report, which is part of every DescribeLogDirs response.
+const maxReportedGaps = 5
+
 // ArchiveReport returns the state of the archive for the admin endpoint and the command line, or nil if this node has
 // no archive. It waits for nothing.
 func (b *Broker) ArchiveReport() *archivereport.Report {
@@ -18,6 +21,7 @@ func (b *Broker) ArchiveReport() *archivereport.Report {
 		KeyFile: b.static.ArchiveKeyFile(), LagSeconds: s.Lag.Seconds(), Writer: s.Writer, Manifest: s.Head,
 		Error: s.Error, Stopped: s.Stopped, Gaps: s.Gaps, OpenGaps: s.OpenGaps,
 		IsWriter: s.IsWriter, PendingBases: s.PendingBases, Requests: map[string]archivereport.Usage{},
+		Excluded: s.Excluded,
 	}
 	r.FullCheck = s.FullCheck
 	// The URL is valid unless a test has supplied the store.
@@ -25,7 +29,7 @@ func (b *Broker) ArchiveReport() *archivereport.Report {
 		r.URL = location.String()
 	}
 	if s.SummaryHead > 0 {
-		r.Catalog = s.Summary.Report(s.SummaryHead)
+		r.Catalog = s.Summary.Report(s.SummaryHead, maxReportedGaps)
 	}
 	for _, op := range store.Operations {
 		r.Requests[strings.ToLower(string(op))] = archivereport.Usage(s.Requests.Usage(op))

@@ -151,9 +151,13 @@ func (b *Broker) planTopicRestore(ctx context.Context, args operation.TopicResto
 	if err != nil {
 		return nil, topicRestoreError(err)
 	}
-	plan, err := restore.Prepare(ctx, s, restore.Request{
+	request := restore.Request{
 		URL: url, When: when, Topics: []string{args.Topic}, AcceptLoss: max(args.AcceptLoss, 0), Now: time.Now(),
-	})
+	}
+	if url == own && b.archiver != nil && when.Point == 0 {
+		request.CurrentAt, request.Behind = b.archiver.CatchUp(ctx, cmp.Or(when.Time, request.Now))
+	}
+	plan, err := restore.Prepare(ctx, s, request)
 	if err != nil {
 		return nil, topicRestoreError(err)
 	}

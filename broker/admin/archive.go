@@ -16,6 +16,11 @@ var (
 		"they were archived. It counts since the cluster was created, and is the same on all nodes.")
 	descArchiveOpenGaps = desc("archive_gap_partitions", "Partitions that the archive has not caught up with since "+
 		"their records were allowed to be removed before they were archived.")
+	descArchivePointGaps = desc("archive_point_gaps", "Intervals of more than five seconds in the archive's window "+
+		"in which the cluster changed, and of which there is no point.")
+	descArchivePointGapTime = desc("archive_point_gap_seconds", "Total length of the intervals without points.")
+	descArchiveExcluded     = desc("archive_excluded_topics",
+		"Topics whose records are not archived, because chronik.archive.enable is false.")
 	descArchiveRequests = desc("archive_requests_total",
 		"Requests to the archive's store, by operation: put, get, list or delete.", "operation")
 	descArchiveFailures = desc("archive_request_failures_total", "Failed requests to the archive's store.", "operation")
@@ -30,6 +35,7 @@ func (m metricSink) addArchive(r *archivereport.Report) {
 	m.gauge(descArchiveLag, r.LagSeconds)
 	m.counter(descArchiveGaps, r.Gaps)
 	m.gauge(descArchiveOpenGaps, float64(r.OpenGaps))
+	m.gauge(descArchiveExcluded, float64(r.Excluded))
 	for operation, u := range r.Requests {
 		m.counter(descArchiveRequests, uint64(u.Requests), operation)
 		m.counter(descArchiveFailures, uint64(u.Failures), operation)
@@ -42,6 +48,8 @@ func (m metricSink) addArchive(r *archivereport.Report) {
 		return
 	}
 	m.gauge(descArchiveSize, float64(c.Bytes))
+	m.gauge(descArchivePointGaps, float64(c.PointGaps))
+	m.gauge(descArchivePointGapTime, c.PointGapSeconds)
 	if c.Oldest != nil && c.Newest != nil {
 		m.gauge(descArchiveOldest, float64(c.Oldest.Time)/1000)
 		m.gauge(descArchiveIncomplete, float64(c.Newest.Incomplete))

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -200,32 +201,93 @@ func (a *Archive) noPoint(reason string) error {
 		s.Oldest.Time.UTC().Format(time.RFC3339), s.Newest.Number, s.Newest.Time.UTC().Format(time.RFC3339))
 }
 
-// PointBeforeOffset returns the point before the one at which a partition's end passed an offset. The next point has
-// that offset. If the partition has used the offset more than once, the result is for the last time.
-func (a *Archive) PointBeforeOffset(ctx context.Context, id ident.TopicPartition, offset int64) (Point, error) {
-	isPast := func(c *Catalog) bool { return c.partitions[id].GetPosition().GetEnd() > offset }
-	// The search goes backwards and remembers whether the partition is past the offset at the point that follows.
-	nextIsPast := false
-	for i := range slices.Backward(a.state.Intervals) {
+// walkBack calls visit with the point from, and then with each point that the previous one continues, until visit
+// returns false. At the fork of a restore it therefore skips to the restored point. matches is the result of test for
+// the point. It reads at most limit intervals, or all if limit is 0.
+func (a *Archive) walkBack(
+	ctx context.Context, from uint64, limit int, test PointTest, visit func(p Point, matches bool) bool,
+) error {
+	restored, read := map[uint64]uint64{}, 0
+	for _, f := range a.Forks() {
+		restored[f.First] = f.Restored
+	}
+	for i, interval := range slices.Backward(a.state.Intervals) {
+		if interval.FirstPoint > from || !hasPoints(interval) {
+			continue
+		}
+		if read++; limit > 0 && read > limit {
+			break
+		}
 		var points []Point
-		var past []bool
+		var matches []bool
 		err := a.walkInterval(ctx, i, func(c *Catalog) {
-			points, past = append(points, pointOf(c.state.Newest)), append(past, isPast(c))
+			point := pointOf(c.state.Newest)
+			points, matches = append(points, point), append(matches, test(point, c.Position))
 		})
-		if err != nil {
-			return Point{}, err
+		// Damage does not matter if it follows the points that are needed.
+		if err != nil && (!IsDamage(err) || interval.FirstPoint+uint64(len(points)) <= from) {
+			return err
 		}
 		for j, point := range slices.Backward(points) {
-			if nextIsPast && !past[j] {
-				return point, nil
+			if point.Number > from {
+				continue
 			}
-			nextIsPast = past[j]
+			if !visit(point, matches[j]) {
+				return nil
+			}
+			from = cmp.Or(restored[point.Number], point.Number-1)
 		}
 	}
-	if nextIsPast {
-		return Point{}, a.noPoint(fmt.Sprintf("offset %d was written before the oldest point", offset))
+	return nil
+}
+
+// PositionOf returns the position of a partition at one point, or nil if the point does not have the partition.
+type PositionOf func(ident.TopicPartition) *archivepb.Position
+
+// PointTest is a condition on a point and its positions.
+type PointTest func(Point, PositionOf) bool
+
+// maxSearchedIntervals limits LastPoint to about an hour of a busy cluster.
+const maxSearchedIntervals = 12
+
+// LastPoint returns the last point that passes a test, among the point from and those that led to it. The number of
+// the result is 0 if there is no such point nearby.
+func (a *Archive) LastPoint(ctx context.Context, from uint64, test PointTest) (last Point, _ error) {
+	err := a.walkBack(ctx, from, maxSearchedIntervals, test, func(p Point, matches bool) bool {
+		if matches {
+			last = p
+		}
+		return !matches
+	})
+	return last, err
+}
+
+// ErrNoOffset means that a partition has not reached an offset. It comes with ErrNoPoint.
+var ErrNoOffset = errors.New("the partition has not reached offset")
+
+// PointsAroundOffset returns the two points between which a partition's end passed an offset, among the point from and
+// those that led to it. They are consecutive unless the second is the first one of a restored cluster. If the partition
+// has used the offset more than once, the result is for the last time.
+func (a *Archive) PointsAroundOffset(
+	ctx context.Context, id ident.TopicPartition, offset int64, from uint64,
+) (before, after Point, _ error) {
+	isPast := func(_ Point, at PositionOf) bool { return at(id).GetEnd() > offset }
+	err := a.walkBack(ctx, from, 0, isPast, func(p Point, isPast bool) bool {
+		if isPast {
+			after = p
+		} else if after.Number != 0 {
+			before = p
+		}
+		return before.Number == 0
+	})
+	switch {
+	case err != nil || before.Number != 0:
+	case after.Number != 0:
+		err = a.noPoint(fmt.Sprintf("offset %d was written before the oldest point", offset))
+	default:
+		err = fmt.Errorf("%w: %w %d", ErrNoPoint, ErrNoOffset, offset)
 	}
-	return Point{}, a.noPoint(fmt.Sprintf("the partition has offset %d at none of them", offset))
+	return before, after, err
 }
 
 // Snapshot returns the state of the cluster at a point.

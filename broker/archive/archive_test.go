@@ -277,15 +277,15 @@ func TestFindPoint(t *testing.T) {
 		if got, err := a.PointAtTime(t.Context(), at); err != nil || got.Number != want {
 			t.Errorf("PointAtTime returns point %d, %v; want %d", got.Number, err, want)
 		}
-		if got, err := a.PointBeforeOffset(t.Context(), id, int64(2*want+1)); err != nil || got.Number != want {
-			t.Errorf("PointBeforeOffset returns point %d, %v; want %d", got.Number, err, want)
+		if got, _, err := a.PointsAroundOffset(t.Context(), id, 2*int64(want)+1, a.newestPoint()); got.Number != want {
+			t.Errorf("PointsAroundOffset returns point %d, %v; want %d", got.Number, err, want)
 		}
 	}
 	if _, err := a.PointAtTime(t.Context(), start); !errors.Is(err, ErrNoPoint) {
 		t.Errorf("a time before the first point: %v", err)
 	}
 	for _, offset := range []int64{1, m.logs[id].End} {
-		if _, err := a.PointBeforeOffset(t.Context(), id, offset); !errors.Is(err, ErrNoPoint) {
+		if _, _, err := a.PointsAroundOffset(t.Context(), id, offset, a.newestPoint()); !errors.Is(err, ErrNoPoint) {
 			t.Errorf("offset %d: %v", offset, err)
 		}
 	}

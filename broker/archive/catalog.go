@@ -97,18 +97,24 @@ type Point struct {
 	Number     uint64 // 0 if there is no such point
 	Time       time.Time
 	Incomplete int // partitions of which the archive may lack records; a point with any is partial
+	// UnchangedUntil is when the cluster was last found in the state of the previous point. It is zero if unknown.
+	UnchangedUntil time.Time
 }
 
 func pointOf(s *archivepb.PointSummary) Point {
 	if s == nil {
 		return Point{}
 	}
-	return Point{Number: s.Number, Time: time.UnixMilli(s.TimeMs), Incomplete: int(s.Incomplete)}
+	p := Point{Number: s.Number, Time: time.UnixMilli(s.TimeMs), Incomplete: int(s.Incomplete)}
+	if s.UnchangedUntilMs != 0 {
+		p.UnchangedUntil = time.UnixMilli(s.UnchangedUntilMs)
+	}
+	return p
 }
 
 // Summary describes an archive as a whole.
 type Summary struct {
-	Oldest      Point // without Incomplete
+	Oldest      Point // only its number and time
 	Newest      Point
 	NewestWhole Point
 	Window      time.Duration
@@ -117,6 +123,7 @@ type Summary struct {
 	Packs           int
 	Bytes           int64               // of all packs
 	Damage          []*archivepb.Damage // what the cluster's own checks have found
+	Gaps            []Gap               // oldest first
 }
 
 // Summary describes the archive. Its cost does not depend on the number of packs.
@@ -124,7 +131,7 @@ func (c *Catalog) Summary() Summary {
 	s := Summary{
 		Newest: pointOf(c.state.Newest), NewestWhole: pointOf(c.state.NewestWhole), Packs: len(c.state.Packs),
 		Window: milliseconds(c.state.WindowMs), RequestedWindow: milliseconds(c.state.RequestedWindowMs),
-		Bytes: c.packBytes, Damage: slices.Clone(c.state.Damage),
+		Bytes: c.packBytes, Damage: slices.Clone(c.state.Damage), Gaps: c.gaps(),
 	}
 	if i := slices.IndexFunc(c.state.Intervals, hasPoints); i >= 0 {
 		oldest := c.state.Intervals[i]
@@ -144,6 +151,11 @@ func (c *Catalog) Positions() map[ident.TopicPartition]*archivepb.Position {
 		}
 	}
 	return positions
+}
+
+// Position returns the position of a partition at the newest point, or nil. The caller must not change it.
+func (c *Catalog) Position(id ident.TopicPartition) *archivepb.Position {
+	return c.partitions[id].GetPosition()
 }
 
 // Log describes the archive's current log of a partition.

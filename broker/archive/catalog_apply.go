@@ -219,9 +219,10 @@ func (c *Catalog) truncate(p *archivepb.Partition, offset int64) {
 }
 
 func (c *Catalog) addPoint(point *archivepb.Point) {
+	c.recordHistory(point)
 	summary := &archivepb.PointSummary{
 		Number: c.newestPoint() + 1, TimeMs: point.TimeMs, Incomplete: c.state.Newest.GetIncomplete(),
-		RunningMs: c.state.RunningMs,
+		RunningMs: c.state.RunningMs, UnchangedUntilMs: point.UnchangedUntilMs,
 	}
 	setPosition := func(p *archivepb.Partition, position *archivepb.Position) {
 		if p.Position.GetIncomplete() {
@@ -263,6 +264,7 @@ func (c *Catalog) addPoint(point *archivepb.Point) {
 }
 
 func (c *Catalog) restart(r *archivepb.Restart) {
+	c.recordFork(r)
 	for _, p := range c.partitions {
 		c.retireLog(p)
 		// The leader epochs of the cluster that continues the archive are unrelated to those recorded so far.

@@ -3,6 +3,7 @@ package archive
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -31,6 +32,8 @@ type Draft struct {
 	*Catalog
 	writer  string
 	changes []*archivepb.Change
+
+	unchangedUntil time.Time // for the next point
 }
 
 // NewDraft returns a draft of the manifest that follows the head of c. It takes ownership of c.
@@ -124,6 +127,10 @@ func newExtension(u *archivepb.Upload, first int64) *archivepb.Extension {
 	}
 }
 
+// ConfirmNewest notes that the cluster was still in the state of the newest point at a time. The next point records
+// that, so that an idle time is not taken for a gap.
+func (d *Draft) ConfirmNewest(at time.Time) { d.unchangedUntil = at }
+
 // AddPoint adds a point with the positions of all partitions that exist at it. A position that the catalog does not
 // cover is cut down to what the archive has, and makes the point partial; so does one that is marked Incomplete.
 // Points must be added in the order in which they were taken.
@@ -131,6 +138,11 @@ func (d *Draft) AddPoint(
 	at time.Time, metadata *archivepb.Reference, positions map[ident.TopicPartition]*archivepb.Position,
 ) Point {
 	point := &archivepb.Point{TimeMs: at.UnixMilli()}
+	// After a fork, the newest point may be that of another cluster, of which the writer knows nothing.
+	if point.UnchangedUntilMs = d.state.Newest.GetTimeMs(); d.newestPoint() > 0 && d.pendingFork() == nil {
+		point.UnchangedUntilMs = max(point.UnchangedUntilMs, d.unchangedUntil.UnixMilli())
+	}
+	d.unchangedUntil = time.Time{}
 	if n := len(d.state.Metadata); n == 0 || d.state.Metadata[n-1].Object.Name != metadata.Name {
 		point.Metadata = metadata
 	}
@@ -173,7 +185,16 @@ func (d *Draft) recordedPosition(position *archivepb.Position) *archivepb.Positi
 		start, end := max(out.Start, archived.First), archived.End
 		// If the two logs have diverged, the end of the position may lie inside one of the archive's batches.
 		if position.End < end && logstate.EpochAt(epochs, position.End-1) == position.EndEpoch {
-			end = max(position.End, p.MinEnd)
+			end = position.End
+		}
+		lastEpoch := position.EndEpoch
+		// A partition whose leader has not reported may have had more records than its position says.
+		if position.Incomplete {
+			end, lastEpoch = max(end, p.MinEnd), max(lastEpoch, position.LeaderEpoch)
+		}
+		// The point must not get records that a later leader has written.
+		if i := slices.IndexFunc(epochs, func(e logstate.EpochEntry) bool { return e.Epoch > lastEpoch }); i >= 0 {
+			end = min(end, epochs[i].Start)
 		}
 		if start < min(end, position.End) {
 			out.Start, out.End, out.EndEpoch = start, end, logstate.EpochAt(epochs, end-1)
@@ -205,7 +226,7 @@ func (d *Draft) TakeOver() {
 // Revive makes the logs of a restored point the current ones, so that the restored cluster need not upload them again.
 // The snapshot must be of this archive.
 func (d *Draft) Revive(s *Snapshot) {
-	restart := &archivepb.Restart{}
+	restart := &archivepb.Restart{RestoredPoint: s.Number}
 	for _, id := range sortedIDs(s.Positions) {
 		position := s.Positions[id]
 		want := Range{position.Start, position.End}

@@ -882,13 +882,16 @@ func (x *Partition) GetChangedPoint() uint64 {
 
 // Point is a state that the whole cluster was in. Points are numbered from 1, in the order of the manifests.
 type Point struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TimeMs        int64                  `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	Metadata      *Reference             `protobuf:"bytes,2,opt,name=metadata,proto3" json:"metadata,omitempty"` // absent if it is that of the previous point
-	Moved         []*Position            `protobuf:"bytes,3,rep,name=moved,proto3" json:"moved,omitempty"`       // the partitions that differ from the previous point
-	Removed       []*Key                 `protobuf:"bytes,4,rep,name=removed,proto3" json:"removed,omitempty"`   // the partitions that no longer exist
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	TimeMs   int64                  `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	Metadata *Reference             `protobuf:"bytes,2,opt,name=metadata,proto3" json:"metadata,omitempty"` // absent if it is that of the previous point
+	Moved    []*Position            `protobuf:"bytes,3,rep,name=moved,proto3" json:"moved,omitempty"`       // the partitions that differ from the previous point
+	Removed  []*Key                 `protobuf:"bytes,4,rep,name=removed,proto3" json:"removed,omitempty"`   // the partitions that no longer exist
+	// The last time at which the cluster was found in the state of the previous point, and at least the time of that
+	// point. It is 0 in the first point, and in those of a release that does not record it.
+	UnchangedUntilMs int64 `protobuf:"varint,5,opt,name=unchanged_until_ms,json=unchangedUntilMs,proto3" json:"unchanged_until_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Point) Reset() {
@@ -949,15 +952,23 @@ func (x *Point) GetRemoved() []*Key {
 	return nil
 }
 
+func (x *Point) GetUnchangedUntilMs() int64 {
+	if x != nil {
+		return x.UnchangedUntilMs
+	}
+	return 0
+}
+
 // PointSummary describes a point without its positions.
 type PointSummary struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	TimeMs        int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	Incomplete    uint32                 `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // partitions; a point with any is partial
-	RunningMs     int64                  `protobuf:"varint,4,opt,name=running_ms,json=runningMs,proto3" json:"running_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Number           uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	TimeMs           int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	Incomplete       uint32                 `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // partitions; a point with any is partial
+	RunningMs        int64                  `protobuf:"varint,4,opt,name=running_ms,json=runningMs,proto3" json:"running_ms,omitempty"`
+	UnchangedUntilMs int64                  `protobuf:"varint,5,opt,name=unchanged_until_ms,json=unchangedUntilMs,proto3" json:"unchanged_until_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PointSummary) Reset() {
@@ -1018,6 +1029,144 @@ func (x *PointSummary) GetRunningMs() int64 {
 	return 0
 }
 
+func (x *PointSummary) GetUnchangedUntilMs() int64 {
+	if x != nil {
+		return x.UnchangedUntilMs
+	}
+	return 0
+}
+
+// PointGap is a time of more than five seconds in which the cluster changed, and of which there is no point. Gaps that
+// are at most five seconds apart are joined.
+type PointGap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromMs        int64                  `protobuf:"varint,1,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`
+	ToMs          int64                  `protobuf:"varint,2,opt,name=to_ms,json=toMs,proto3" json:"to_ms,omitempty"`
+	PointBefore   uint64                 `protobuf:"varint,3,opt,name=point_before,json=pointBefore,proto3" json:"point_before,omitempty"`
+	PointAfter    uint64                 `protobuf:"varint,4,opt,name=point_after,json=pointAfter,proto3" json:"point_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PointGap) Reset() {
+	*x = PointGap{}
+	mi := &file_archive_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PointGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PointGap) ProtoMessage() {}
+
+func (x *PointGap) ProtoReflect() protoreflect.Message {
+	mi := &file_archive_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PointGap.ProtoReflect.Descriptor instead.
+func (*PointGap) Descriptor() ([]byte, []int) {
+	return file_archive_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PointGap) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *PointGap) GetToMs() int64 {
+	if x != nil {
+		return x.ToMs
+	}
+	return 0
+}
+
+func (x *PointGap) GetPointBefore() uint64 {
+	if x != nil {
+		return x.PointBefore
+	}
+	return 0
+}
+
+func (x *PointGap) GetPointAfter() uint64 {
+	if x != nil {
+		return x.PointAfter
+	}
+	return 0
+}
+
+// Fork is the place of a Restart among the points.
+type Fork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FirstPoint    uint64                 `protobuf:"varint,1,opt,name=first_point,json=firstPoint,proto3" json:"first_point,omitempty"`          // the first point after the Restart
+	TimeMs        int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`                      // of that point; 0 until it exists
+	RestoredPoint uint64                 `protobuf:"varint,3,opt,name=restored_point,json=restoredPoint,proto3" json:"restored_point,omitempty"` // as in Restart
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fork) Reset() {
+	*x = Fork{}
+	mi := &file_archive_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fork) ProtoMessage() {}
+
+func (x *Fork) ProtoReflect() protoreflect.Message {
+	mi := &file_archive_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fork.ProtoReflect.Descriptor instead.
+func (*Fork) Descriptor() ([]byte, []int) {
+	return file_archive_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Fork) GetFirstPoint() uint64 {
+	if x != nil {
+		return x.FirstPoint
+	}
+	return 0
+}
+
+func (x *Fork) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *Fork) GetRestoredPoint() uint64 {
+	if x != nil {
+		return x.RestoredPoint
+	}
+	return 0
+}
+
 // MetadataVersion is a metadata object, and the first point that uses it.
 type MetadataVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1030,7 +1179,7 @@ type MetadataVersion struct {
 
 func (x *MetadataVersion) Reset() {
 	*x = MetadataVersion{}
-	mi := &file_archive_proto_msgTypes[12]
+	mi := &file_archive_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1191,7 @@ func (x *MetadataVersion) String() string {
 func (*MetadataVersion) ProtoMessage() {}
 
 func (x *MetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[12]
+	mi := &file_archive_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1204,7 @@ func (x *MetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataVersion.ProtoReflect.Descriptor instead.
 func (*MetadataVersion) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{12}
+	return file_archive_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MetadataVersion) GetObject() *Reference {
@@ -1095,7 +1244,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_archive_proto_msgTypes[13]
+	mi := &file_archive_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1107,7 +1256,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[13]
+	mi := &file_archive_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1120,7 +1269,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{13}
+	return file_archive_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Interval) GetAfter() *Reference {
@@ -1184,7 +1333,7 @@ type Released struct {
 
 func (x *Released) Reset() {
 	*x = Released{}
-	mi := &file_archive_proto_msgTypes[14]
+	mi := &file_archive_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1345,7 @@ func (x *Released) String() string {
 func (*Released) ProtoMessage() {}
 
 func (x *Released) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[14]
+	mi := &file_archive_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1358,7 @@ func (x *Released) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Released.ProtoReflect.Descriptor instead.
 func (*Released) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{14}
+	return file_archive_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Released) GetName() string {
@@ -1251,13 +1400,15 @@ type State struct {
 	CheckedMs            int64                  `protobuf:"varint,13,opt,name=checked_ms,json=checkedMs,proto3" json:"checked_ms,omitempty"` // running time of the last one
 	RequestedWindowMs    int64                  `protobuf:"varint,14,opt,name=requested_window_ms,json=requestedWindowMs,proto3" json:"requested_window_ms,omitempty"`
 	Damage               []*Damage              `protobuf:"bytes,15,rep,name=damage,proto3" json:"damage,omitempty"` // what the checks have found in objects that are still needed
+	Gaps                 []*PointGap            `protobuf:"bytes,16,rep,name=gaps,proto3" json:"gaps,omitempty"`     // those in the window, oldest first
+	Forks                []*Fork                `protobuf:"bytes,17,rep,name=forks,proto3" json:"forks,omitempty"`   // those in the window, oldest first
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
 
 func (x *State) Reset() {
 	*x = State{}
-	mi := &file_archive_proto_msgTypes[15]
+	mi := &file_archive_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1420,7 @@ func (x *State) String() string {
 func (*State) ProtoMessage() {}
 
 func (x *State) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[15]
+	mi := &file_archive_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1433,7 @@ func (x *State) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use State.ProtoReflect.Descriptor instead.
 func (*State) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{15}
+	return file_archive_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *State) GetRunningMs() int64 {
@@ -1390,6 +1541,20 @@ func (x *State) GetDamage() []*Damage {
 	return nil
 }
 
+func (x *State) GetGaps() []*PointGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *State) GetForks() []*Fork {
+	if x != nil {
+		return x.Forks
+	}
+	return nil
+}
+
 // Damage is an object that the cluster's own check found missing or corrupt.
 type Damage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1401,7 +1566,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_archive_proto_msgTypes[16]
+	mi := &file_archive_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1578,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[16]
+	mi := &file_archive_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1591,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{16}
+	return file_archive_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Damage) GetName() string {
@@ -1460,7 +1625,7 @@ type Manifest struct {
 
 func (x *Manifest) Reset() {
 	*x = Manifest{}
-	mi := &file_archive_proto_msgTypes[17]
+	mi := &file_archive_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1637,7 @@ func (x *Manifest) String() string {
 func (*Manifest) ProtoMessage() {}
 
 func (x *Manifest) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[17]
+	mi := &file_archive_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1650,7 @@ func (x *Manifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Manifest.ProtoReflect.Descriptor instead.
 func (*Manifest) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{17}
+	return file_archive_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Manifest) GetNumber() uint64 {
@@ -1565,7 +1730,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_archive_proto_msgTypes[18]
+	mi := &file_archive_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1742,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[18]
+	mi := &file_archive_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1755,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{18}
+	return file_archive_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Change) GetChange() isChange_Change {
@@ -1755,7 +1920,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_archive_proto_msgTypes[19]
+	mi := &file_archive_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1932,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[19]
+	mi := &file_archive_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1945,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{19}
+	return file_archive_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Extension) GetKey() *Key {
@@ -1844,7 +2009,7 @@ type Truncation struct {
 
 func (x *Truncation) Reset() {
 	*x = Truncation{}
-	mi := &file_archive_proto_msgTypes[20]
+	mi := &file_archive_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +2021,7 @@ func (x *Truncation) String() string {
 func (*Truncation) ProtoMessage() {}
 
 func (x *Truncation) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[20]
+	mi := &file_archive_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +2034,7 @@ func (x *Truncation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Truncation.ProtoReflect.Descriptor instead.
 func (*Truncation) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{20}
+	return file_archive_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Truncation) GetKey() *Key {
@@ -1904,7 +2069,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_archive_proto_msgTypes[21]
+	mi := &file_archive_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +2081,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[21]
+	mi := &file_archive_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2094,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{21}
+	return file_archive_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Replacement) GetOld() []string {
@@ -1957,7 +2122,7 @@ type Pruning struct {
 
 func (x *Pruning) Reset() {
 	*x = Pruning{}
-	mi := &file_archive_proto_msgTypes[22]
+	mi := &file_archive_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2134,7 @@ func (x *Pruning) String() string {
 func (*Pruning) ProtoMessage() {}
 
 func (x *Pruning) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[22]
+	mi := &file_archive_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2147,7 @@ func (x *Pruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pruning.ProtoReflect.Descriptor instead.
 func (*Pruning) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{22}
+	return file_archive_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Pruning) GetManifest() uint64 {
@@ -2010,7 +2175,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_archive_proto_msgTypes[23]
+	mi := &file_archive_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2187,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[23]
+	mi := &file_archive_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2200,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{23}
+	return file_archive_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Deletion) GetNames() []string {
@@ -2065,7 +2230,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_archive_proto_msgTypes[24]
+	mi := &file_archive_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2242,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[24]
+	mi := &file_archive_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2255,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{24}
+	return file_archive_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Check) GetOrphans() []string {
@@ -2125,14 +2290,15 @@ func (x *Check) GetWantsBase() []*Key {
 // restore has the logs of the restored point.
 type Restart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    []*Partition           `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"` // only key, current, min_start and min_end
+	Partitions    []*Partition           `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`                             // only key, current, min_start and min_end
+	RestoredPoint uint64                 `protobuf:"varint,2,opt,name=restored_point,json=restoredPoint,proto3" json:"restored_point,omitempty"` // 0 for a take-over, and for a restore by a release that does not record it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Restart) Reset() {
 	*x = Restart{}
-	mi := &file_archive_proto_msgTypes[25]
+	mi := &file_archive_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2310,7 @@ func (x *Restart) String() string {
 func (*Restart) ProtoMessage() {}
 
 func (x *Restart) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[25]
+	mi := &file_archive_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2323,7 @@ func (x *Restart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restart.ProtoReflect.Descriptor instead.
 func (*Restart) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{25}
+	return file_archive_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Restart) GetPartitions() []*Partition {
@@ -2165,6 +2331,13 @@ func (x *Restart) GetPartitions() []*Partition {
 		return x.Partitions
 	}
 	return nil
+}
+
+func (x *Restart) GetRestoredPoint() uint64 {
+	if x != nil {
+		return x.RestoredPoint
+	}
+	return 0
 }
 
 var File_archive_proto protoreflect.FileDescriptor
@@ -2249,12 +2422,13 @@ const file_archive_proto_rawDesc = "" +
 	"\bbased_ms\x18\v \x01(\x03R\abasedMs\x12\x1d\n" +
 	"\n" +
 	"wants_base\x18\f \x01(\bR\twantsBase\x12#\n" +
-	"\rchanged_point\x18\r \x01(\x04R\fchangedPoint\"\xc2\x01\n" +
+	"\rchanged_point\x18\r \x01(\x04R\fchangedPoint\"\xf0\x01\n" +
 	"\x05Point\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x03R\x06timeMs\x129\n" +
 	"\bmetadata\x18\x02 \x01(\v2\x1d.chronik.archive.v1.ReferenceR\bmetadata\x122\n" +
 	"\x05moved\x18\x03 \x03(\v2\x1c.chronik.archive.v1.PositionR\x05moved\x121\n" +
-	"\aremoved\x18\x04 \x03(\v2\x17.chronik.archive.v1.KeyR\aremoved\"~\n" +
+	"\aremoved\x18\x04 \x03(\v2\x17.chronik.archive.v1.KeyR\aremoved\x12,\n" +
+	"\x12unchanged_until_ms\x18\x05 \x01(\x03R\x10unchangedUntilMs\"\xac\x01\n" +
 	"\fPointSummary\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\x12\x1e\n" +
@@ -2262,7 +2436,19 @@ const file_archive_proto_rawDesc = "" +
 	"incomplete\x18\x03 \x01(\rR\n" +
 	"incomplete\x12\x1d\n" +
 	"\n" +
-	"running_ms\x18\x04 \x01(\x03R\trunningMs\"\x82\x01\n" +
+	"running_ms\x18\x04 \x01(\x03R\trunningMs\x12,\n" +
+	"\x12unchanged_until_ms\x18\x05 \x01(\x03R\x10unchangedUntilMs\"|\n" +
+	"\bPointGap\x12\x17\n" +
+	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
+	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\x12!\n" +
+	"\fpoint_before\x18\x03 \x01(\x04R\vpointBefore\x12\x1f\n" +
+	"\vpoint_after\x18\x04 \x01(\x04R\n" +
+	"pointAfter\"g\n" +
+	"\x04Fork\x12\x1f\n" +
+	"\vfirst_point\x18\x01 \x01(\x04R\n" +
+	"firstPoint\x12\x17\n" +
+	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\x12%\n" +
+	"\x0erestored_point\x18\x03 \x01(\x04R\rrestoredPoint\"\x82\x01\n" +
 	"\x0fMetadataVersion\x125\n" +
 	"\x06object\x18\x01 \x01(\v2\x1d.chronik.archive.v1.ReferenceR\x06object\x12\x1f\n" +
 	"\vfirst_point\x18\x02 \x01(\x04R\n" +
@@ -2281,7 +2467,7 @@ const file_archive_proto_rawDesc = "" +
 	"\bReleased\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x0fmanifests_below\x18\x02 \x01(\x04R\x0emanifestsBelow\x12\x15\n" +
-	"\x06due_ms\x18\x03 \x01(\x03R\x05dueMs\"\xec\x05\n" +
+	"\x06due_ms\x18\x03 \x01(\x03R\x05dueMs\"\xce\x06\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"running_ms\x18\x01 \x01(\x03R\trunningMs\x12\x1b\n" +
@@ -2302,7 +2488,9 @@ const file_archive_proto_rawDesc = "" +
 	"\n" +
 	"checked_ms\x18\r \x01(\x03R\tcheckedMs\x12.\n" +
 	"\x13requested_window_ms\x18\x0e \x01(\x03R\x11requestedWindowMs\x122\n" +
-	"\x06damage\x18\x0f \x03(\v2\x1a.chronik.archive.v1.DamageR\x06damage\"4\n" +
+	"\x06damage\x18\x0f \x03(\v2\x1a.chronik.archive.v1.DamageR\x06damage\x120\n" +
+	"\x04gaps\x18\x10 \x03(\v2\x1c.chronik.archive.v1.PointGapR\x04gaps\x12.\n" +
+	"\x05forks\x18\x11 \x03(\v2\x18.chronik.archive.v1.ForkR\x05forks\"4\n" +
 	"\x06Damage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xb3\x02\n" +
@@ -2356,11 +2544,12 @@ const file_archive_proto_rawDesc = "" +
 	"partlyDead\x122\n" +
 	"\x06damage\x18\x03 \x03(\v2\x1a.chronik.archive.v1.DamageR\x06damage\x126\n" +
 	"\n" +
-	"wants_base\x18\x04 \x03(\v2\x17.chronik.archive.v1.KeyR\twantsBase\"H\n" +
+	"wants_base\x18\x04 \x03(\v2\x17.chronik.archive.v1.KeyR\twantsBase\"o\n" +
 	"\aRestart\x12=\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1d.chronik.archive.v1.PartitionR\n" +
-	"partitionsB.Z,chronik.dev/chronik/broker/archive/archivepbb\x06proto3"
+	"partitions\x12%\n" +
+	"\x0erestored_point\x18\x02 \x01(\x04R\rrestoredPointB.Z,chronik.dev/chronik/broker/archive/archivepbb\x06proto3"
 
 var (
 	file_archive_proto_rawDescOnce sync.Once
@@ -2374,7 +2563,7 @@ func file_archive_proto_rawDescGZIP() []byte {
 	return file_archive_proto_rawDescData
 }
 
-var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_archive_proto_goTypes = []any{
 	(*Key)(nil),             // 0: chronik.archive.v1.Key
 	(*Reference)(nil),       // 1: chronik.archive.v1.Reference
@@ -2388,20 +2577,22 @@ var file_archive_proto_goTypes = []any{
 	(*Partition)(nil),       // 9: chronik.archive.v1.Partition
 	(*Point)(nil),           // 10: chronik.archive.v1.Point
 	(*PointSummary)(nil),    // 11: chronik.archive.v1.PointSummary
-	(*MetadataVersion)(nil), // 12: chronik.archive.v1.MetadataVersion
-	(*Interval)(nil),        // 13: chronik.archive.v1.Interval
-	(*Released)(nil),        // 14: chronik.archive.v1.Released
-	(*State)(nil),           // 15: chronik.archive.v1.State
-	(*Damage)(nil),          // 16: chronik.archive.v1.Damage
-	(*Manifest)(nil),        // 17: chronik.archive.v1.Manifest
-	(*Change)(nil),          // 18: chronik.archive.v1.Change
-	(*Extension)(nil),       // 19: chronik.archive.v1.Extension
-	(*Truncation)(nil),      // 20: chronik.archive.v1.Truncation
-	(*Replacement)(nil),     // 21: chronik.archive.v1.Replacement
-	(*Pruning)(nil),         // 22: chronik.archive.v1.Pruning
-	(*Deletion)(nil),        // 23: chronik.archive.v1.Deletion
-	(*Check)(nil),           // 24: chronik.archive.v1.Check
-	(*Restart)(nil),         // 25: chronik.archive.v1.Restart
+	(*PointGap)(nil),        // 12: chronik.archive.v1.PointGap
+	(*Fork)(nil),            // 13: chronik.archive.v1.Fork
+	(*MetadataVersion)(nil), // 14: chronik.archive.v1.MetadataVersion
+	(*Interval)(nil),        // 15: chronik.archive.v1.Interval
+	(*Released)(nil),        // 16: chronik.archive.v1.Released
+	(*State)(nil),           // 17: chronik.archive.v1.State
+	(*Damage)(nil),          // 18: chronik.archive.v1.Damage
+	(*Manifest)(nil),        // 19: chronik.archive.v1.Manifest
+	(*Change)(nil),          // 20: chronik.archive.v1.Change
+	(*Extension)(nil),       // 21: chronik.archive.v1.Extension
+	(*Truncation)(nil),      // 22: chronik.archive.v1.Truncation
+	(*Replacement)(nil),     // 23: chronik.archive.v1.Replacement
+	(*Pruning)(nil),         // 24: chronik.archive.v1.Pruning
+	(*Deletion)(nil),        // 25: chronik.archive.v1.Deletion
+	(*Check)(nil),           // 26: chronik.archive.v1.Check
+	(*Restart)(nil),         // 27: chronik.archive.v1.Restart
 }
 var file_archive_proto_depIdxs = []int32{
 	4,  // 0: chronik.archive.v1.Rows.rows:type_name -> chronik.archive.v1.Row
@@ -2424,35 +2615,37 @@ var file_archive_proto_depIdxs = []int32{
 	11, // 17: chronik.archive.v1.State.newest_whole:type_name -> chronik.archive.v1.PointSummary
 	9,  // 18: chronik.archive.v1.State.partitions:type_name -> chronik.archive.v1.Partition
 	5,  // 19: chronik.archive.v1.State.packs:type_name -> chronik.archive.v1.Pack
-	12, // 20: chronik.archive.v1.State.metadata:type_name -> chronik.archive.v1.MetadataVersion
-	13, // 21: chronik.archive.v1.State.intervals:type_name -> chronik.archive.v1.Interval
-	14, // 22: chronik.archive.v1.State.released:type_name -> chronik.archive.v1.Released
-	16, // 23: chronik.archive.v1.State.damage:type_name -> chronik.archive.v1.Damage
-	1,  // 24: chronik.archive.v1.Manifest.parent:type_name -> chronik.archive.v1.Reference
-	18, // 25: chronik.archive.v1.Manifest.changes:type_name -> chronik.archive.v1.Change
-	15, // 26: chronik.archive.v1.Manifest.state:type_name -> chronik.archive.v1.State
-	5,  // 27: chronik.archive.v1.Change.add_pack:type_name -> chronik.archive.v1.Pack
-	19, // 28: chronik.archive.v1.Change.extend:type_name -> chronik.archive.v1.Extension
-	20, // 29: chronik.archive.v1.Change.truncate:type_name -> chronik.archive.v1.Truncation
-	10, // 30: chronik.archive.v1.Change.point:type_name -> chronik.archive.v1.Point
-	21, // 31: chronik.archive.v1.Change.replace:type_name -> chronik.archive.v1.Replacement
-	22, // 32: chronik.archive.v1.Change.prune:type_name -> chronik.archive.v1.Pruning
-	23, // 33: chronik.archive.v1.Change.forget:type_name -> chronik.archive.v1.Deletion
-	24, // 34: chronik.archive.v1.Change.check:type_name -> chronik.archive.v1.Check
-	25, // 35: chronik.archive.v1.Change.restart:type_name -> chronik.archive.v1.Restart
-	0,  // 36: chronik.archive.v1.Extension.key:type_name -> chronik.archive.v1.Key
-	7,  // 37: chronik.archive.v1.Extension.span:type_name -> chronik.archive.v1.Span
-	0,  // 38: chronik.archive.v1.Truncation.key:type_name -> chronik.archive.v1.Key
-	5,  // 39: chronik.archive.v1.Replacement.new:type_name -> chronik.archive.v1.Pack
-	8,  // 40: chronik.archive.v1.Pruning.starts:type_name -> chronik.archive.v1.Position
-	16, // 41: chronik.archive.v1.Check.damage:type_name -> chronik.archive.v1.Damage
-	0,  // 42: chronik.archive.v1.Check.wants_base:type_name -> chronik.archive.v1.Key
-	9,  // 43: chronik.archive.v1.Restart.partitions:type_name -> chronik.archive.v1.Partition
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	14, // 20: chronik.archive.v1.State.metadata:type_name -> chronik.archive.v1.MetadataVersion
+	15, // 21: chronik.archive.v1.State.intervals:type_name -> chronik.archive.v1.Interval
+	16, // 22: chronik.archive.v1.State.released:type_name -> chronik.archive.v1.Released
+	18, // 23: chronik.archive.v1.State.damage:type_name -> chronik.archive.v1.Damage
+	12, // 24: chronik.archive.v1.State.gaps:type_name -> chronik.archive.v1.PointGap
+	13, // 25: chronik.archive.v1.State.forks:type_name -> chronik.archive.v1.Fork
+	1,  // 26: chronik.archive.v1.Manifest.parent:type_name -> chronik.archive.v1.Reference
+	20, // 27: chronik.archive.v1.Manifest.changes:type_name -> chronik.archive.v1.Change
+	17, // 28: chronik.archive.v1.Manifest.state:type_name -> chronik.archive.v1.State
+	5,  // 29: chronik.archive.v1.Change.add_pack:type_name -> chronik.archive.v1.Pack
+	21, // 30: chronik.archive.v1.Change.extend:type_name -> chronik.archive.v1.Extension
+	22, // 31: chronik.archive.v1.Change.truncate:type_name -> chronik.archive.v1.Truncation
+	10, // 32: chronik.archive.v1.Change.point:type_name -> chronik.archive.v1.Point
+	23, // 33: chronik.archive.v1.Change.replace:type_name -> chronik.archive.v1.Replacement
+	24, // 34: chronik.archive.v1.Change.prune:type_name -> chronik.archive.v1.Pruning
+	25, // 35: chronik.archive.v1.Change.forget:type_name -> chronik.archive.v1.Deletion
+	26, // 36: chronik.archive.v1.Change.check:type_name -> chronik.archive.v1.Check
+	27, // 37: chronik.archive.v1.Change.restart:type_name -> chronik.archive.v1.Restart
+	0,  // 38: chronik.archive.v1.Extension.key:type_name -> chronik.archive.v1.Key
+	7,  // 39: chronik.archive.v1.Extension.span:type_name -> chronik.archive.v1.Span
+	0,  // 40: chronik.archive.v1.Truncation.key:type_name -> chronik.archive.v1.Key
+	5,  // 41: chronik.archive.v1.Replacement.new:type_name -> chronik.archive.v1.Pack
+	8,  // 42: chronik.archive.v1.Pruning.starts:type_name -> chronik.archive.v1.Position
+	18, // 43: chronik.archive.v1.Check.damage:type_name -> chronik.archive.v1.Damage
+	0,  // 44: chronik.archive.v1.Check.wants_base:type_name -> chronik.archive.v1.Key
+	9,  // 45: chronik.archive.v1.Restart.partitions:type_name -> chronik.archive.v1.Partition
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_archive_proto_init() }
@@ -2460,7 +2653,7 @@ func file_archive_proto_init() {
 	if File_archive_proto != nil {
 		return
 	}
-	file_archive_proto_msgTypes[18].OneofWrappers = []any{
+	file_archive_proto_msgTypes[20].OneofWrappers = []any{
 		(*Change_AddPack)(nil),
 		(*Change_Extend)(nil),
 		(*Change_Truncate)(nil),
@@ -2477,7 +2670,7 @@ func file_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_archive_proto_rawDesc), len(file_archive_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -57,6 +57,8 @@ type Timing struct {
 	// LowDisk is how long records wait for the archive on a node whose disk is nearly full. Internal is the limit for
 	// internal topics on any node, because their size determines the duration of a failover.
 	LowDisk, Internal time.Duration
+	// Speedup multiplies the running time of the archive, so that a test reaches pruning and deletion. 0 means 1.
+	Speedup int
 }
 
 // DefaultTiming is the timing of a node.
@@ -225,6 +227,21 @@ func (a *Archiver) Flush(ctx context.Context) error {
 			return errors.New("the cluster has no active controller")
 		}
 	}
+}
+
+// CatchUp flushes the archive unless it is known to have every change up to a time. It returns the time up to which
+// that is known afterwards, which may be zero, and the error of the flush.
+func (a *Archiver) CatchUp(ctx context.Context, upTo time.Time) (currentAt time.Time, err error) {
+	now := a.Now()
+	if at := a.health.current(); !at.IsZero() {
+		currentAt = now.Add(-time.Since(at))
+	}
+	if currentAt.Before(upTo) {
+		if err = a.Flush(ctx); err == nil {
+			currentAt = now
+		}
+	}
+	return currentAt, err
 }
 
 // Check makes the writer read the whole archive after its next manifest. It does not wait for that.

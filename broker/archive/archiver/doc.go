@@ -13,7 +13,8 @@
 // # Guarantees
 //
 // A point is consistent: there was an instant at which the gates of all nodes were closed, so no point has the effect
-// of a committed record without that record. A point that lacks records says so.
+// of a committed record without that record. A point that lacks records says so, and is still added
+// for the sake of its other partitions. Each point records how long the previous one was current, which shows the gaps.
 //
 // A manifest becomes the head only if the store has the previous head and no manifest of another cluster after it.
 // Retention and compaction remove only what the two newest manifests both have, unless the metadata records a gap.

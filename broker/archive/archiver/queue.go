@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -90,22 +91,57 @@ func (q *pointQueue) thinLocked() {
 	}
 }
 
-// coverage reports for each point whether the catalog has the records of all partitions that had a leader. previous has
-// the positions before the first point.
-func coverage(c *archive.Catalog, previous positions, points []*pendingPoint) []bool {
-	lacking := map[ident.TopicPartition]bool{}
+// readiness says whether the archive has the records of a point.
+type readiness int
+
+const (
+	covered readiness = iota // it has those of all partitions that had a leader
+	waiting                  // it lacks some that may still be uploaded
+	lacking                  // it lacks some, and none of these will be uploaded
+)
+
+// assess returns the readiness of each point. previous has the positions before the first point. drainedAt is a time
+// after which every node has uploaded all that it had.
+func assess(c *archive.Catalog, previous positions, points []*pendingPoint, drainedAt time.Time) []readiness {
+	// The records that a partition lacks before the point with the index passedAt will never be uploaded.
+	passedAt := map[ident.TopicPartition]int{}
+	for i, point := range points {
+		for id, p := range point.moved {
+			if hasPassed(c, p, point.taken.Before(drainedAt)) {
+				passedAt[id] = i
+			}
+		}
+	}
+	missing := map[ident.TopicPartition]bool{}
 	update := func(changes positions) {
 		for id, p := range changes {
-			if lacking[id] = true; p == nil || p.Incomplete || c.Covers(p) {
-				delete(lacking, id)
+			if missing[id] = true; p == nil || p.Incomplete || c.Covers(p) {
+				delete(missing, id)
 			}
 		}
 	}
 	update(previous)
-	covered := make([]bool, len(points))
+	all := make([]readiness, len(points))
 	for i, p := range points {
 		update(p.moved)
-		covered[i] = len(lacking) == 0
+		for id := range missing {
+			if all[i] = lacking; passedAt[id] <= i {
+				all[i] = waiting
+				break
+			}
+		}
 	}
-	return covered
+	return all
+}
+
+// hasPassed reports whether a position shows that the records which earlier positions of its partition lack will not be
+// uploaded. isDrained means that all nodes have finished their uploads since.
+func hasPassed(c *archive.Catalog, p *archivepb.Position, isDrained bool) bool {
+	switch {
+	case p == nil || p.Excluded:
+		return true // the topic was purged, or is no longer archived
+	case p.Incomplete || p.Start >= p.End:
+		return isDrained // a later leader may have the records, and DeleteRecords leaves them to the uploader
+	}
+	return c.Covers(p) // an unclean election or a base has replaced them
 }

@@ -57,7 +57,8 @@ type nodeUploads struct {
 	acknowledged uint64
 	rejections   []*archiverpb.Rejection
 	err          error
-	keyEpoch     int64 // the node's broker epoch when this node last decrypted one of its packs
+	keyEpoch     int64     // the node's broker epoch when this node last decrypted one of its packs
+	drainedAt    time.Time // when the last call began that left the node nothing to upload
 }
 
 func newSession(w *writer, id string, c *archive.Catalog) *session {
@@ -65,7 +66,7 @@ func newSession(w *writer, id string, c *archive.Catalog) *session {
 	w.check.beginSession()
 	return &session{
 		writer: w, id: id, draft: archive.NewDraft(c, id), nodes: map[int32]*nodeUploads{}, events: make(chan func()),
-		committedAt: now, failedAt: now, maintainedAt: now,
+		committedAt: now, failedAt: now, maintainedAt: now, pointAt: w.health.current(),
 		maintainer: archive.Maintainer{
 			Store: w.Store, Writer: id, VerifyDays: w.Config().ArchiveVerifyDays(), Now: w.Now, ReadLocal: w.readLocal,
 		},
@@ -147,12 +148,12 @@ func (s *session) uploadAndPublish(ctx context.Context) error {
 	}
 	// A slow node must not delay the manifest. Its pack goes into the next one.
 	timeout := time.After(s.Timing.Manifest / 2)
-	for waiting := true; waiting && slices.ContainsFunc(live, func(id int32) bool { return s.nodes[id].busy }); {
+	for inTime := true; inTime && slices.ContainsFunc(live, func(id int32) bool { return s.nodes[id].busy }); {
 		select {
 		case event := <-s.events:
 			event()
 		case <-timeout:
-			waiting = false
+			inTime = false
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -200,7 +201,7 @@ func (s *session) requestUpload(ctx context.Context, id int32) {
 	request := &archiverpb.Request{Body: &archiverpb.Request_Upload{Upload: &archiverpb.Upload{
 		Writer: s.id, Acknowledged: n.acknowledged, Rejections: n.rejections, Head: s.draft.Number(),
 	}}}
-	keyEpoch := n.keyEpoch
+	keyEpoch, began := n.keyEpoch, time.Now()
 	s.workers.Go(func() {
 		callCtx, cancel := context.WithTimeout(ctx, uploadTimeout)
 		defer cancel()
@@ -211,6 +212,9 @@ func (s *session) requestUpload(ctx context.Context, id int32) {
 		s.post(ctx, func() {
 			if n.busy, n.err, n.keyEpoch = false, err, keyEpoch; err == nil {
 				s.addUploaded(ctx, id, response.Uploaded)
+			}
+			if n.err == nil && !response.GetUploaded().GetMore() && len(n.rejections) == 0 {
+				n.drainedAt = began
 			}
 		})
 	})
@@ -283,18 +287,16 @@ func (s *session) addPoints(ctx context.Context, evenIfIdle bool) (isWaiting boo
 	overdueAt := func(p *pendingPoint) time.Time {
 		return slices.MaxFunc([]time.Time{p.taken, s.failedAt}, time.Time.Compare).Add(s.Timing.Upload)
 	}
-	covered := coverage(s.draft.Catalog, s.consumed, points)
-	for ; len(points) > 0; points, covered = points[1:], covered[1:] {
-		p := points[0]
-		// If a later point is covered, the missing records will never arrive: an unclean election or a base has
-		// replaced them.
-		isObsolete := !covered[0] && slices.Contains(covered, true)
-		// A point is published as partial only if a manifest proves that the store works. During an outage of the
-		// store, the points wait for their records.
-		if !covered[0] && !isObsolete && s.committedAt.Before(overdueAt(p)) {
+	states := assess(s.draft.Catalog, s.consumed, points, s.drainedAt())
+	for ; len(points) > 0; points, states = points[1:], states[1:] {
+		// A point whose missing records will never arrive is added as partial, because it is whole for all other
+		// partitions. One that waits is added only if a manifest proves that the store works, so during an outage of
+		// the store the points wait for their records.
+		p, isCovered := points[0], states[0] == covered
+		if states[0] == waiting && s.committedAt.Before(overdueAt(p)) {
 			return time.Now().After(overdueAt(p)), nil
 		}
-		if !isObsolete && p.metadata != s.metadata {
+		if p.metadata != s.metadata {
 			ref, err := archive.PutMetadata(ctx, s.Store, s.id, p.metadata.content)
 			if err != nil {
 				return false, err
@@ -302,17 +304,31 @@ func (s *session) addPoints(ctx context.Context, evenIfIdle bool) (isWaiting boo
 			s.metadata, s.metadataRef, s.hasMoved = p.metadata, ref, true
 		}
 		p.applyTo(s.consumed)
-		if s.hasMoved = s.hasMoved || len(p.moved) > 0; isObsolete {
-			continue
-		}
-		if s.hasMoved || covered[0] != s.wasCovered || evenIfIdle {
+		isNew := s.hasMoved || len(p.moved) > 0 || isCovered != s.wasCovered
+		if isNew || evenIfIdle {
+			if !s.pointAt.IsZero() {
+				s.draft.ConfirmNewest(p.time.Add(s.pointAt.Sub(p.taken)))
+			}
 			s.draft.AddPoint(p.time, s.metadataRef, s.withArchivedEnds(s.consumed))
-			s.hasNews = s.hasNews || s.hasMoved || covered[0] != s.wasCovered
-			s.hasMoved, s.wasCovered, evenIfIdle = false, covered[0], false
+			s.hasNews = s.hasNews || isNew
+			s.hasMoved, s.wasCovered, evenIfIdle = false, isCovered, false
 		}
 		s.pointAt = p.confirmed
 	}
 	return false, nil
+}
+
+// drainedAt returns a time after which every live node has uploaded all that it had. It is zero if there is none.
+func (s *session) drainedAt() time.Time {
+	earliest := time.Now()
+	for _, id := range liveNodes(s.Image()) {
+		if n := s.nodes[id]; n == nil {
+			return time.Time{}
+		} else if n.drainedAt.Before(earliest) {
+			earliest = n.drainedAt
+		}
+	}
+	return earliest
 }
 
 // withArchivedEnds completes the positions of partitions for which no leader has ever reported to this writer. They get
@@ -342,7 +358,8 @@ func (s *session) writeManifest(ctx context.Context) error {
 	if image.Archive.Writer() != s.id {
 		return endError{errNotWriter}
 	}
-	sealed, err := s.draft.Seal(image.ClusterID, now.Sub(s.committedAt), s.points.window())
+	elapsed := now.Sub(s.committedAt) * time.Duration(max(s.Timing.Speedup, 1))
+	sealed, err := s.draft.Seal(image.ClusterID, elapsed, s.points.window())
 	if err != nil {
 		return endError{err}
 	}

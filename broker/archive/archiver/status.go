@@ -19,6 +19,9 @@ const (
 	statusCommand   = condition.ArchiveStatusCommand
 	finalizeCommand = "chronik cluster finalize"
 	notFinalized    = "the cluster has not finalized the feature chronik.backup.version"
+	disabled        = "chronik.archive.enable is false for the cluster, so the records of no topic are archived"
+	enableOrEnd     = "run chronik config set cluster chronik.archive.enable=true; to do without a backup, remove " +
+		"chronik.archive.url on every node"
 )
 
 // Status is the state of the archive, as one node knows it.
@@ -44,6 +47,7 @@ type Status struct {
 	OpenGaps int
 	// PendingBases is the number of bases that this node is uploading.
 	PendingBases int
+	Excluded     int             // the number of visible topics whose records are not archived
 	Requests     *store.Counters // of this node, since startup
 	// FullCheck is empty unless this node is the writer.
 	FullCheck archivereport.CheckState
@@ -69,8 +73,20 @@ func (a *Archiver) Status() Status {
 		sincePoint = a.Now().Sub(s.NewestWhole.Time)
 	}
 	a.health.fill(&s, sincePoint)
+	archived := 0
+	for _, t := range image.Topics {
+		switch {
+		case t.Internal || !isPartOfPoints(t):
+		case a.isArchived(t):
+			archived++
+		default:
+			s.Excluded++
+		}
+	}
 	if !isEnabled(image) {
 		s.Stopped, s.Next = notFinalized, finalizeCommand
+	} else if s.Stopped == "" && archived == 0 && !a.Config().Topic(nil).Archive {
+		s.Stopped, s.Next = disabled, enableOrEnd
 	}
 	return s
 }
@@ -176,6 +192,13 @@ func (h *health) setCurrent(at time.Time) {
 	if at.After(h.currentAt) {
 		h.currentAt = at
 	}
+}
+
+// current returns when the cluster was last known to be in the state of the newest whole point, or the zero time.
+func (h *health) current() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.currentAt
 }
 
 // writerStatus returns what the writer tells the other nodes.

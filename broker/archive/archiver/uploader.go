@@ -65,6 +65,9 @@ type run struct {
 	cleanedUpTo int64 // see archivepb.Upload
 	rewrites    int64 // Log.Rewrites when a base began
 	mustReport  bool  // the writer must learn of the run even if it has no records
+	// isDeferred keeps a base out of the packs until the current run has caught up once. The points that were taken
+	// before the base began need the current run, and are partial if the base replaces it before they are added.
+	isDeferred bool
 }
 
 // errNeedsBase means that a run cannot be continued.
@@ -182,6 +185,7 @@ func (l *ledLog) plan(c *archive.Catalog, window time.Duration) {
 	archived, ok := c.Log(l.id)
 	if !ok || archived.WantsBase || archived.First > s.Start || l.hasOutgrown(archived, window) {
 		l.beginBase()
+		l.base.isDeferred = true
 	}
 }
 
@@ -233,7 +237,7 @@ func (u *uploader) putPackLocked(ctx context.Context, due []*ledLog) (*archiverp
 	for _, l := range due {
 		// The current run comes first, because a base must reach its end to replace it.
 		for _, r := range []*run{l.current, l.base} {
-			if r == nil || response.More || ctx.Err() != nil {
+			if r == nil || r.isDeferred || response.More || ctx.Err() != nil {
 				continue
 			}
 			upload, isFull, err := u.addRunLocked(l, r)
@@ -265,6 +269,8 @@ func (u *uploader) putPackLocked(ctx context.Context, due []*ledLog) (*archiverp
 	for _, l := range due {
 		if l.hasCompleteBase() {
 			l.current, l.base = l.base, nil
+		} else if l.base != nil && !response.More {
+			l.base.isDeferred = false
 		}
 	}
 	return response, nil

@@ -22,6 +22,9 @@ type Report struct {
 	// PendingBases is the number of partitions of which this node is uploading the whole log.
 	PendingBases int `json:"pending_bases"`
 
+	// Excluded is the number of topics whose records are not archived.
+	Excluded int `json:"excluded_topics"`
+
 	// Catalog is nil until the node has read a manifest.
 	Catalog *Catalog `json:"catalog"`
 
@@ -64,6 +67,21 @@ type Catalog struct {
 	Packs             int   `json:"packs"`
 	Bytes             int64 `json:"bytes"`
 	Damaged           int   `json:"damaged_objects"` // as found by the cluster's own checks
+
+	// PointGaps counts the gaps in the window, and PointGapSeconds is their total length.
+	PointGaps       int     `json:"point_gaps"`
+	PointGapSeconds float64 `json:"point_gap_seconds"`
+	// NewestGaps lists them, oldest first. A node reports only the newest ones.
+	NewestGaps []PointGap `json:"newest_point_gaps,omitempty"`
+}
+
+// PointGap is a time in which the cluster changed, and of which the archive has no point. If the two points are not
+// consecutive, it stands for several such times, with a few points between them.
+type PointGap struct {
+	From   int64  `json:"from"` // Unix milliseconds
+	To     int64  `json:"to"`
+	Before uint64 `json:"point_before"`
+	After  uint64 `json:"point_after"`
 }
 
 // Point is a state of the cluster that can be restored.
@@ -101,7 +119,11 @@ func (r *Report) Summary() string {
 	} else if r.NewestWhole() == nil {
 		return state + "no whole point yet"
 	}
-	return fmt.Sprintf("%s%s behind", state, humanize.Duration(r.LagSeconds))
+	text := fmt.Sprintf("%s%s behind", state, humanize.Duration(r.LagSeconds))
+	if r.Excluded > 0 {
+		text += ", without " + humanize.Count(r.Excluded, "topic")
+	}
+	return text
 }
 
 // Better returns the report that describes the cluster better: that of the node which knows the newer manifest, or else

@@ -35,6 +35,10 @@ func (p *Plan) Describe() []string {
 	lines := []string{fmt.Sprintf("point %d of cluster %s, taken at %s: %s with %s, %s", p.Point, p.ClusterID,
 		formatTime(p.Time), humanize.Count(topics, "topic"), humanize.Count(partitions, "partition"),
 		humanize.Size(p.Bytes))}
+	if p.Age != nil {
+		lines = append(lines, p.Age.String())
+	}
+	lines = append(lines, p.Notes...)
 	if cut := p.partitions[p.cutID()]; cut != nil {
 		line := fmt.Sprintf("%s ends before offset %d", cut.Name(), cut.End)
 		if p.StoppedAtCommit {
@@ -68,6 +72,25 @@ func (p *Plan) Describe() []string {
 			"it is unknown which removed users and ACLs come back, because the newest metadata is damaged")
 	}
 	return lines
+}
+
+// String returns the age as a line of a description.
+func (a *Age) String() string {
+	text := fmt.Sprintf("the point is %s older than the requested time", formatSeconds(a.Seconds))
+	switch {
+	case a.InGap:
+		return text + ", which is in a gap of the archive: it lacks what was written after " + formatTime(a.LacksAfter)
+	case a.LacksAfter.IsZero():
+		return text + ", and nothing was written in between"
+	}
+	return text + ", and lacks what was written after " + formatTime(a.LacksAfter)
+}
+
+func formatSeconds(seconds float64) string {
+	if seconds < 10 {
+		return fmt.Sprintf("%.1f s", seconds)
+	}
+	return humanize.Duration(seconds)
 }
 
 // ClientAdvice says what applications need after the restore of a cluster.

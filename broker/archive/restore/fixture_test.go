@@ -53,6 +53,7 @@ type sourceLog struct {
 	pending              []byte
 	epochs               []*archivepb.Epoch
 	isStalled            bool // its uploads do not arrive
+	isContinued          bool // its run continues a restored log, and is not a base
 }
 
 func must[T any](value T, err error) T {
@@ -148,7 +149,8 @@ func (s *source) point() uint64 {
 		}
 		must(0, pack.Add(l.id, l.run, l.uploaded, l.end, l.pending))
 		uploads = append(uploads, &archivepb.Upload{
-			Key: key, Run: l.run, First: l.uploaded, End: l.end, Epochs: l.epochs, LogEnd: l.end, Base: true,
+			Key: key, Run: l.run, First: l.uploaded, End: l.end, Epochs: l.epochs, LogEnd: l.end,
+			Base: !l.isContinued,
 		})
 		l.uploaded, l.pending = l.end, nil
 	}

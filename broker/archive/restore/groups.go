@@ -143,6 +143,12 @@ func (g *Groups) Batches(offsets []GroupOffset, leaderEpoch int32, nowMs int64) 
 // GroupOffsets returns the offsets that groups had committed at the point, in the topics of the plan. None is past the
 // end of its partition.
 func (p *Plan) GroupOffsets(ctx context.Context) (all []GroupOffset, err error) {
+	// The deletion of a topic removes its offsets, so those of a topic in the trash come from an earlier point.
+	if len(p.Topics) == 1 && p.Topics[0].deletedMS != 0 {
+		if p, err = p.beforeDeletion(ctx); p == nil {
+			return nil, err
+		}
+	}
 	ids := p.internalPartitions(metadata.OffsetsTopic)
 	want, groups := map[ident.TopicPartition]archive.Range{}, make([]Groups, len(ids))
 	for _, id := range ids {

@@ -29,6 +29,10 @@ type Plan struct {
 	// StoppedAtCommit means that the partition of an offset ends below it, before a COMMIT that the point does not
 	// know.
 	StoppedAtCommit bool `json:"stopped_at_commit,omitempty"`
+	// Age is set if the point was selected by a time.
+	Age *Age `json:"age,omitempty"`
+	// Notes say which topic and which branch of the archive the request has selected, where that is not obvious.
+	Notes []string `json:"notes,omitempty"`
 
 	// The remaining fields are set for a whole cluster.
 
@@ -44,6 +48,16 @@ type Plan struct {
 	partitions map[ident.TopicPartition]*Partition
 }
 
+// Age compares a point with the time that was asked for.
+type Age struct {
+	Requested time.Time `json:"requested"`
+	Seconds   float64   `json:"seconds"` // by which the point is older
+	// LacksAfter is the time after which the point may lack changes. It is zero if it has all up to the requested time.
+	LacksAfter time.Time `json:"lacks_after,omitzero"`
+	// InGap means that LacksAfter is more than archive.MaxPointDistance before the requested time.
+	InGap bool `json:"in_gap"`
+}
+
 // Topic is a topic of a plan.
 type Topic struct {
 	Name       string       `json:"name"`
@@ -52,7 +66,8 @@ type Topic struct {
 	Replicas   int          `json:"replicas"` // in the archived cluster
 	Partitions []*Partition `json:"partitions"`
 
-	configs []*metapb.Config
+	configs   []*metapb.Config
+	deletedMS int64 // when it went to the trash; 0 if it is visible at the point
 }
 
 // Partition is a partition of a plan.
@@ -84,39 +99,52 @@ func newPlan(a *archive.Archive, s *archive.Snapshot, source metadata.RestoreSou
 				s.Number, formatTime(s.Time), name)
 		}
 	}
-	newest := a.Positions()
 	for _, archived := range s.Metadata.Topics {
-		if archived.Hidden != nil && names == nil && !archived.Hidden.Restoring {
-			p.Trash = append(p.Trash, archived.Hidden.Name)
+		name := nameOf(archived)
+		switch {
+		case names == nil && archived.Hidden == nil,
+			slices.Contains(names, name) && archived == findTopic(s.Metadata, name):
+			p.Topics = append(p.Topics, p.addPartitions(archived))
+		case names == nil && !archived.Hidden.Restoring:
+			p.Trash = append(p.Trash, name)
 		}
-		if archived.Hidden != nil || (names != nil && !slices.Contains(names, archived.Name)) {
-			continue
-		}
-		t := &Topic{Name: archived.Name, Internal: archived.Internal, configs: archived.Configs}
-		copy(t.ID[:], archived.Id)
-		for i, assigned := range archived.Partitions {
-			id := ident.TopicPartition{TopicID: t.ID, Partition: int32(i)}
-			at := s.Positions[id]
-			part := &Partition{
-				Index: id.Partition, Start: at.GetStart(), End: at.GetEnd(), Excluded: at.GetExcluded(),
-				Incomplete: at == nil || at.Incomplete, topic: t,
-				UsedEnd: max(at.GetEnd(), at.GetKnownEnd(), newest[id].GetEnd(), newest[id].GetKnownEnd()),
-			}
-			t.Replicas = max(t.Replicas, len(assigned.Replicas))
-			t.Partitions, p.partitions[id] = append(t.Partitions, part), part
-		}
-		p.Topics = append(p.Topics, t)
 	}
 	slices.SortFunc(p.Topics, func(a, b *Topic) int { return cmp.Compare(a.Name, b.Name) })
-	if cut := p.partitions[p.cutID()]; cut != nil {
-		cut.End = source.CutOffset
-	}
+	p.applyCut()
 	for _, c := range s.Metadata.BrokerConfigs {
 		if c.NodeId >= 0 && names == nil {
 			p.NodeConfigs = append(p.NodeConfigs, c.NodeId)
 		}
 	}
 	return p, nil
+}
+
+// addPartitions adds the partitions of an archived topic to the plan, and returns the topic.
+func (p *Plan) addPartitions(archived *metapb.Topic) *Topic {
+	t := &Topic{
+		Name: nameOf(archived), Internal: archived.Internal, configs: archived.Configs,
+		deletedMS: archived.Hidden.GetTimeMs(),
+	}
+	copy(t.ID[:], archived.Id)
+	for i, assigned := range archived.Partitions {
+		id := ident.TopicPartition{TopicID: t.ID, Partition: int32(i)}
+		at, newest := p.snapshot.Positions[id], p.archive.Position(id)
+		part := &Partition{
+			Index: id.Partition, Start: at.GetStart(), End: at.GetEnd(), Excluded: at.GetExcluded(),
+			Incomplete: at == nil || at.Incomplete, topic: t,
+			UsedEnd: max(at.GetEnd(), at.GetKnownEnd(), newest.GetEnd(), newest.GetKnownEnd()),
+		}
+		t.Replicas = max(t.Replicas, len(assigned.Replicas))
+		t.Partitions, p.partitions[id] = append(t.Partitions, part), part
+	}
+	return t
+}
+
+// applyCut ends the partition of the source's offset there.
+func (p *Plan) applyCut() {
+	if cut := p.partitions[p.cutID()]; cut != nil {
+		cut.End = p.Source.CutOffset
+	}
 }
 
 // rangeOf returns the offsets that a partition has at the point.

@@ -2,15 +2,14 @@ package restore
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
-	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -23,9 +22,14 @@ type Request struct {
 	// AcceptLoss is the number of incomplete partitions that the operator accepts, or AnyLoss.
 	AcceptLoss int
 	Now        time.Time
+	// CurrentAt is a time up to which the archive is known to have every change, if the caller is a node of the cluster
+	// that writes it. It must be determined before the call.
+	CurrentAt time.Time
+	// Behind is why that node could not bring the archive up to date, or nil.
+	Behind error
 }
 
-// AnyLoss is the AcceptLoss of a caller that only shows the plan.
+// AnyLoss is the AcceptLoss of a caller that only shows the plan. It also accepts a time in a gap.
 const AnyLoss = -1
 
 // RejectedError means that a restore needs a decision of the operator. Its message names the choices.
@@ -42,28 +46,41 @@ func Prepare(ctx context.Context, s store.Store, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	number, cut, err := choosePoint(ctx, a, r)
+	c, err := choosePoint(ctx, a, r)
 	if err != nil {
 		return nil, err
 	}
-	snapshot, err := a.Snapshot(ctx, number)
+	snapshot, err := a.Snapshot(ctx, c.point)
 	if err != nil {
 		return nil, err
 	}
 	source := metadata.RestoreSource{
-		URL: r.URL, Point: number, PointTimeMS: snapshot.Time.UnixMilli(), BeganMS: r.Now.UnixMilli(),
+		URL: r.URL, Point: c.point, PointTimeMS: snapshot.Time.UnixMilli(), BeganMS: r.Now.UnixMilli(),
 		LeaderEpoch: leaderEpoch(a.HighestLeaderEpoch(), r.Now.Sub(a.Summary().Newest.Time)),
 	}
 	p, err := newPlan(a, snapshot, source, r.Topics)
 	if err != nil {
 		return nil, err
 	}
-	if r.When.Topic != "" {
-		if err := p.findCut(ctx, cut, r.When.Offset); err != nil {
-			return nil, err
-		}
+	if p.Notes = c.notes; r.Behind != nil && r.When == (When{}) && c.point == a.Summary().Newest.Number {
+		p.Notes = append(p.Notes, fmt.Sprintf("the archive is behind the cluster (%v), so the point may lack later "+
+			"records; 'chronik archive status' shows how far", r.Behind))
 	}
-	if err := p.checkLoss(r); err != nil {
+	if r.When.Topic != "" {
+		err = p.findCut(ctx, c.cut, r.When.Offset)
+	} else if !r.When.Time.IsZero() {
+		err = p.measureAge(ctx, r)
+	}
+	if err == nil && r.Topics != nil {
+		err = p.noteDeletions(ctx)
+	}
+	if err == nil {
+		err = p.checkAge(r)
+	}
+	if err == nil {
+		err = p.checkLoss(ctx, r)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if r.Topics == nil {
@@ -93,7 +110,18 @@ func Load(ctx context.Context, s store.Store, source metadata.RestoreSource) (*P
 		return nil, fmt.Errorf("%w: its point %d is of %s, but the restore began with one of %s, so this is another "+
 			"archive", archive.ErrNoPoint, source.Point, formatTime(snapshot.Time), formatTime(began))
 	}
-	return newPlan(a, snapshot, source, nil)
+	p, err := newPlan(a, snapshot, source, nil)
+	if err != nil {
+		return nil, err
+	}
+	// The source does not say whether a single topic is restored, which may be one in the trash.
+	for _, t := range snapshot.Metadata.Topics {
+		if t.Hidden != nil {
+			p.addPartitions(t)
+		}
+	}
+	p.applyCut()
+	return p, nil
 }
 
 const (
@@ -111,119 +139,98 @@ func leaderEpoch(highest int32, age time.Duration) int32 {
 	return highest + epochJump + int32(min(max(age, 0), maxEpochAge).Seconds())
 }
 
-// choosePoint returns the point of a request and, if it names an offset, the partition of that offset.
-func choosePoint(ctx context.Context, a *archive.Archive, r Request) (uint64, ident.TopicPartition, error) {
-	newest, none := a.Summary().Newest, ident.TopicPartition{}
-	var number uint64
-	switch when := r.When; {
-	case newest.Number == 0 && len(a.Damage) > 0:
-		return 0, none, a.Damage[0]
-	case newest.Number == 0:
-		return 0, none, fmt.Errorf("%w: it has no points yet", archive.ErrNoPoint)
-	case when.Point != 0:
-		return when.Point, none, nil
-	case when.Topic != "":
-		return pointBeforeOffset(ctx, a, when)
-	case when.Time.After(r.Now) && when.Time.After(newest.Time):
-		return 0, none, fmt.Errorf("%w: %s is in the future; check the time zone, or omit --at for the newest point, "+
-			"which is of %s", archive.ErrNoPoint, formatTime(when.Time), formatTime(newest.Time))
-	case !when.Time.IsZero():
-		point, err := a.PointAtTime(ctx, when.Time)
-		if err != nil {
-			return 0, none, err
-		}
-		number = point.Number
-	case r.Topics != nil:
-		err := eachMetadata(ctx, a, func(m *metapb.Snapshot, lastPoint uint64) bool {
-			if !slices.ContainsFunc(r.Topics, func(name string) bool { return findTopic(m, name) == nil }) {
-				number = lastPoint
-			}
-			return number == 0
-		})
-		if err != nil {
-			return 0, none, err
-		}
-		if number == 0 {
-			number = newest.Number // for the error that names the missing topic
-		}
-	default:
-		number = newest.Number
-	}
-	if number == newest.Number && len(a.Damage) > 0 {
-		return 0, none, rejectf("the archive had newer points than %d (%s), but they cannot be read: %v; to restore "+
-			"that point and lose what followed, use --at %[1]d", number, formatTime(newest.Time), a.Damage[0])
-	}
-	return number, none, nil
-}
-
-// eachMetadata calls visit with each version of the metadata and the last point that has it, newest first, until visit
-// returns false.
-func eachMetadata(ctx context.Context, a *archive.Archive, visit func(*metapb.Snapshot, uint64) bool) error {
-	summary := a.Summary()
-	lastPoint := summary.Newest.Number
-	for _, v := range slices.Backward(a.MetadataVersions()) {
-		if lastPoint < summary.Oldest.Number {
-			break
-		}
-		m, err := archive.GetMetadata(ctx, a.Store, v.Object)
-		if err != nil || !visit(m, lastPoint) {
-			return err
-		}
-		lastPoint = v.FirstPoint - 1
-	}
-	return nil
-}
-
-// findTopic returns the topic that clients know by a name, or nil.
-func findTopic(m *metapb.Snapshot, name string) *metapb.Topic {
-	i := slices.IndexFunc(m.Topics, func(t *metapb.Topic) bool { return t.Name == name && t.Hidden == nil })
-	if i < 0 {
-		return nil
-	}
-	return m.Topics[i]
-}
-
-// pointBeforeOffset finds the point before an offset, in the newest topic that has had the name.
-func pointBeforeOffset(ctx context.Context, a *archive.Archive, when When) (uint64, ident.TopicPartition, error) {
-	var t *metapb.Topic
-	err := eachMetadata(ctx, a, func(m *metapb.Snapshot, _ uint64) bool {
-		t = findTopic(m, when.Topic)
-		return t == nil
-	})
-	switch {
-	case err != nil:
-	case t == nil:
-		err = fmt.Errorf("%w: none has a topic %s", archive.ErrNoPoint, when.Topic)
-	case t.Internal:
-		err = fmt.Errorf("%w: %s is rebuilt, so its offsets select no point", archive.ErrNoPoint, when.Topic)
-	case int(when.Partition) >= len(t.Partitions):
-		err = fmt.Errorf("%w: topic %s has %s", archive.ErrNoPoint, when.Topic,
-			humanize.Count(len(t.Partitions), "partition"))
-	}
-	if err != nil {
-		return 0, ident.TopicPartition{}, err
-	}
-	id := ident.TopicPartition{TopicID: [16]byte(t.Id), Partition: when.Partition}
-	point, err := a.PointBeforeOffset(ctx, id, when.Offset)
-	if errors.Is(err, archive.ErrNoPoint) {
-		err = fmt.Errorf("%s-%d: %w", when.Topic, when.Partition, err)
-	}
-	return point.Number, id, err
-}
-
 // checkLoss rejects a partial point unless the request accepts exactly its loss.
-func (p *Plan) checkLoss(r Request) error {
+func (p *Plan) checkLoss(ctx context.Context, r Request) error {
 	incomplete := p.Incomplete()
 	if len(incomplete) == 0 || r.AcceptLoss == len(incomplete) || r.AcceptLoss == AnyLoss {
 		return nil
 	}
-	other := "choose another point with --at"
-	if whole := p.archive.Summary().NewestWhole; whole.Number != 0 {
-		other = fmt.Sprintf("restore the newest whole point with --at %d (%s)", whole.Number, formatTime(whole.Time))
+	// Only an earlier point is offered. A later one may have the mistake that the restore is meant to undo.
+	whole, err := p.archive.LastPoint(ctx, p.Point, func(point archive.Point, at archive.PositionOf) bool {
+		if r.Topics == nil {
+			return point.Incomplete == 0
+		}
+		for id := range p.partitions {
+			if at(id).GetIncomplete() || (id.Partition == 0 && at(id) == nil) {
+				return false
+			}
+		}
+		return true
+	})
+	if err != nil && !archive.IsDamage(err) {
+		return err
+	}
+	if newest := p.archive.Summary().NewestWhole; whole.Number == 0 && r.Topics == nil && newest.Number < p.Point {
+		whole = newest
+	}
+	other := "choose an earlier point with --at"
+	if whole.Number != 0 {
+		other = fmt.Sprintf("restore the last whole point before it with --at %d (%s)", whole.Number,
+			formatTime(whole.Time))
 	}
 	return rejectf("point %d (%s) is partial: the archive may lack records of %s (%s); restore it with "+
 		"--accept-loss %d, or %s", p.Point, formatTime(p.Time), humanize.Count(len(incomplete), "partition"),
 		humanize.FirstFew(incomplete, maxNamed), len(incomplete), other)
+}
+
+// measureAge determines what the point of a plan lacks of the time that was asked for.
+func (p *Plan) measureAge(ctx context.Context, r Request) error {
+	asked, newest := r.When.Time, p.archive.Summary().Newest
+	p.Age = &Age{Requested: asked.UTC(), Seconds: asked.Sub(p.Time).Seconds()}
+	unchangedUntil := p.Time
+	if p.Point == newest.Number && r.CurrentAt.After(unchangedUntil) {
+		unchangedUntil = r.CurrentAt
+	}
+	if p.Point < newest.Number && asked.Sub(p.Time) > archive.MaxPointDistance {
+		// If the next point is damaged, it is unknown what was written.
+		next, err := p.archive.Snapshot(ctx, p.Point+1)
+		if err != nil && !archive.IsDamage(err) {
+			return err
+		} else if err == nil && p.isUnchangedAt(next, r.Topics == nil) {
+			unchangedUntil = next.Time
+		} else if err == nil && next.UnchangedUntil.After(unchangedUntil) {
+			unchangedUntil = next.UnchangedUntil
+		}
+	}
+	if unchangedUntil.Before(asked) {
+		p.Age.LacksAfter = unchangedUntil.UTC()
+	}
+	p.Age.InGap = asked.Sub(unchangedUntil) > archive.MaxPointDistance
+	return nil
+}
+
+// isUnchangedAt reports whether the next point shows that nothing which the plan restores has changed in between.
+func (p *Plan) isUnchangedAt(next *archive.Snapshot, isCluster bool) bool {
+	if _, isFork := p.archive.ForkAt(next.Number); isFork ||
+		(isCluster && !proto.Equal(p.snapshot.Metadata, next.Metadata)) {
+		return false
+	}
+	for id := range p.partitions {
+		if !archive.HasSameRecords(p.snapshot.Positions[id], next.Positions[id]) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkAge rejects a time in a gap. The operator consents by naming the point.
+func (p *Plan) checkAge(r Request) error {
+	if p.Age == nil || !p.Age.InGap || r.AcceptLoss == AnyLoss {
+		return nil
+	}
+	cause := fmt.Sprintf("the archive has a gap: it has no point from %s to the requested time",
+		formatTime(p.Age.LacksAfter))
+	lacks, consent := "lacks what was written in between", fmt.Sprint("--at ", p.Point)
+	if incomplete := p.Incomplete(); len(incomplete) > 0 {
+		lacks += ", and may lack earlier records of " + humanize.FirstFew(incomplete, maxNamed)
+		consent += fmt.Sprint(" --accept-loss ", len(incomplete))
+	}
+	if p.Point == p.archive.Summary().Newest.Number {
+		cause = "the archive ends at " + formatTime(p.Age.LacksAfter)
+		consent += "; if the cluster is still running, run 'chronik archive status --wait 1m' and try again"
+	}
+	return rejectf("%s; point %d (%s) is %s older than %s, and %s; to restore that point, use %s", cause, p.Point,
+		formatTime(p.Time), formatSeconds(p.Age.Seconds), formatTime(p.Age.Requested), lacks, consent)
 }
 
 // measure adds the sizes that the partitions have at the point. It fails if a pack that the plan needs is missing.

@@ -130,7 +130,8 @@ func TestOffsetAsWhen(t *testing.T) {
 		}
 	}
 	for when, want := range map[string]string{
-		"a:0:0": "before the oldest point", "a:0:9": "at none of them", "a:1:0": "has 1 partition", "c:0:0": "topic c",
+		"a:0:0": "before the oldest point", "a:0:9": "has not reached offset 9", "a:1:0": "has 1 partition",
+		"c:0:0": "topic c",
 	} {
 		_, err := s.prepare(when, 0)
 		checkError(t, err, want)
@@ -169,7 +170,7 @@ func TestPartialPoint(t *testing.T) {
 	s.point()
 	for _, accepted := range []int{0, 2} {
 		_, err := s.prepare("", accepted)
-		checkError(t, err, "(a-0); restore it with --accept-loss 1, or restore the newest whole point with --at 1 ")
+		checkError(t, err, "(a-0); restore it with --accept-loss 1, or restore the last whole point before it with --at 1 ")
 	}
 	if _, err := s.prepare("", 0, "b"); err != nil {
 		t.Errorf("a topic that is complete: %v", err)
@@ -194,7 +195,8 @@ func TestPlanNamesWhatComesBack(t *testing.T) {
 	s.produce("a", noProducer, "y z")
 	s.point()
 	plan := must(s.prepare("2026-03-01T12:00:00.9Z", 0))
-	if got, want := strings.Join(plan.Describe()[1:], "\n"), `users that were removed or changed since, and come back as they were: former
+	if got, want := strings.Join(plan.Describe()[1:], "\n"), `the point is 0.9 s older than the requested time, and lacks what was written after 2026-03-01T12:00:00.000Z
+users that were removed or changed since, and come back as they were: former
 ACLs that were removed since, and come back: ALLOW User:former from * to READ LITERAL TOPIC "a"
 offsets that will be used again: a-0 (1 to 2)`; got != want {
 		t.Errorf("the plan says:\n%s", got)

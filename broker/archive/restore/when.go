@@ -15,12 +15,16 @@ type When struct {
 	Topic     string
 	Partition int32
 	Offset    int64
+	// AsOf is a point. If it is not 0, the offset is that of the topic which had the name at that point, in the branch
+	// of the archive that led to it.
+	AsOf uint64
 }
 
 // timeLayouts are the accepted forms of a time, with a space in place of the T. Parsing allows fractions of a second.
 var timeLayouts = []string{"2006-01-02 15:04:05", "2006-01-02 15:04"}
 
-// ParseWhen parses a time with its zone, the number of a point, or TOPIC:PARTITION:OFFSET. "" is the newest point.
+// ParseWhen parses a time with its zone, the number of a point, or TOPIC:PARTITION:OFFSET[@POINT]. "" is the
+// newest point.
 func ParseWhen(text string) (When, error) {
 	if text == "" {
 		return When{}, nil
@@ -46,13 +50,20 @@ func ParseWhen(text string) (When, error) {
 	}
 	if parts := strings.Split(text, ":"); len(parts) == 3 && parts[0] != "" {
 		partition, partitionErr := strconv.ParseUint(parts[1], 10, 31)
-		offset, offsetErr := strconv.ParseUint(parts[2], 10, 63)
-		if partitionErr == nil && offsetErr == nil {
-			return When{Topic: parts[0], Partition: int32(partition), Offset: int64(offset)}, nil
+		offsetText, pointText, hasPoint := strings.Cut(parts[2], "@")
+		offset, offsetErr := strconv.ParseUint(offsetText, 10, 63)
+		asOf, pointErr := strconv.ParseUint(pointText, 10, 64)
+		if partitionErr == nil && offsetErr == nil && (!hasPoint || (pointErr == nil && asOf > 0)) {
+			return When{Topic: parts[0], Partition: int32(partition), Offset: int64(offset), AsOf: asOf}, nil
 		}
 	}
 	return When{}, fmt.Errorf("%q is not a time with its zone (2026-03-01T14:05:00Z), the number of a point, or "+
-		"TOPIC:PARTITION:OFFSET", text)
+		"TOPIC:PARTITION:OFFSET[@POINT]", text)
+}
+
+// offsetAsOf returns the text of a When with the offset of w, as of a point.
+func (w When) offsetAsOf(point uint64) string {
+	return fmt.Sprintf("%s:%d:%d@%d", w.Topic, w.Partition, w.Offset, point)
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -27,9 +27,9 @@ func newStatusCommand(a *output.App) *cobra.Command {
 		Long: `Without URL, ask the cluster whether archiving works and how far it is behind. --wait returns when
 the archive has everything that was acknowledged before the command started.
 
-With URL, read the archive itself, which needs no cluster: its points, its contents, and when
-topics were created, changed or deleted. To restore the state before a change, use the point that
-is listed with it.
+With URL, read the archive itself, which needs no cluster: its points, the gaps and forks among
+them, its contents, and when topics were created, changed or deleted. To restore the state before a
+change, use the point that is listed with it.
 
 Exit codes: 0 healthy, 1 archiving has a problem or the newest point is not whole, 3 the archive is
 damaged, 12 there is no archive, 14 --wait timed out.`,

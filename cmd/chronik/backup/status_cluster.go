@@ -214,8 +214,12 @@ func (st *clusterStatus) writeText(w io.Writer) error {
 		}
 	}
 	if r.Gaps > 0 {
-		writeField(w, "gaps", "%d, in which the cluster did not wait for the archive; the incident logs have details",
-			r.Gaps)
+		writeField(w, "overtaken", "%s, when retention or compaction did not wait for the archive; the incident "+
+			"logs have details", humanize.Count(int64(r.Gaps), "time"))
+	}
+	if r.Excluded > 0 {
+		writeField(w, "excluded", "%s (chronik.archive.enable=false; restored without records)",
+			humanize.Count(r.Excluded, "topic"))
 	}
 	writeEncryption(w, r.KeyFile != "")
 	if r.Catalog != nil {

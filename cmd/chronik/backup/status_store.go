@@ -28,10 +28,30 @@ type storeStatus struct {
 	Contents    *contents       `json:"contents"` // of the newest point; null if unknown
 	Changes     []topicChange   `json:"topic_changes"`
 	MoreChanges bool            `json:"more_topic_changes"` // there may be older ones
+	Forks       []fork          `json:"forks"`
 	Findings    []objectFinding `json:"findings"`
 	Next        []string        `json:"next"`
 
 	laterPointsLost bool
+}
+
+// fork is a place at which a restored cluster, or one that took the archive over, has continued it.
+type fork struct {
+	Point    uint64 `json:"point"`                    // the first one after the fork
+	Time     int64  `json:"time"`                     // of that point, in Unix milliseconds
+	Restored uint64 `json:"restored_point,omitempty"` // absent after a take-over
+}
+
+func (f fork) String() string {
+	first := fmt.Sprintf("point %d (%s)", f.Point, formatTime(f.Time))
+	switch f.Restored {
+	case 0:
+		return first + " follows a take-over, so its offsets may name other records than in earlier points"
+	case f.Point - 1:
+		return fmt.Sprintf("%s continues the restored point %d", first, f.Restored)
+	}
+	return fmt.Sprintf("%s continues the restored point %d; the branch that ends at point %d has other records at the "+
+		"same offsets", first, f.Restored, f.Point-1)
 }
 
 func describePoint(p *archivereport.Point) string {
@@ -62,9 +82,12 @@ func (s *source) readStatus(ctx context.Context, a *archive.Archive, topic strin
 	sum := a.Summary()
 	st := &storeStatus{
 		URL: s.url, ClusterID: a.ClusterID(), WrittenAgo: max(now.Sub(a.Modified), 0).Seconds(),
-		Catalog: sum.Report(a.Number()), Encrypted: s.keyFile != "", Contents: contentsOf(a, h),
+		Catalog: sum.Report(a.Number(), len(sum.Gaps)), Encrypted: s.keyFile != "", Contents: contentsOf(a, h),
 		Changes: append([]topicChange{}, h.changes...), MoreChanges: h.hasMore, laterPointsLost: len(a.Damage) > 0,
-		Findings: []objectFinding{}, Next: []string{},
+		Findings: []objectFinding{}, Next: []string{}, Forks: []fork{},
+	}
+	for _, f := range a.Forks() {
+		st.Forks = append(st.Forks, fork{f.First, f.Time.UnixMilli(), f.Restored})
 	}
 	for _, d := range slices.Concat(a.Damage, h.damage) {
 		st.Findings = append(st.Findings, findingOf(d))
@@ -141,6 +164,7 @@ func writeCatalog(w io.Writer, c *archivereport.Catalog) {
 		writeField(w, "partial", "point %d may lack records of %s; %s", c.Newest.Number,
 			humanize.Count(c.Newest.Incomplete, "partition"), whole)
 	}
+	writeGaps(w, c)
 	window := humanize.Duration(float64(c.WindowMs) / 1000)
 	if c.RequestedWindowMs < c.WindowMs {
 		window += fmt.Sprintf(" (%s takes effect a day after it was set)",
@@ -148,6 +172,22 @@ func writeCatalog(w io.Writer, c *archivereport.Catalog) {
 	}
 	writeField(w, "window", "%s", window)
 	writeField(w, "size", "%s in %s", humanize.Size(c.Bytes), humanize.Count(c.Packs, "pack"))
+}
+
+// writeGaps names the newest intervals without points.
+func writeGaps(w io.Writer, c *archivereport.Catalog) {
+	shown := c.NewestGaps[max(len(c.NewestGaps)-maxNamed, 0):]
+	if older := c.PointGaps - len(shown); older > 0 {
+		writeField(w, "gap", "%d older ones are listed by `chronik archive status URL -o json`", older)
+	}
+	for _, g := range shown {
+		points := "no point"
+		if n := int(g.After - g.Before - 1); n > 0 {
+			points = "only " + humanize.Count(n, "point")
+		}
+		writeField(w, "gap", "%s from %s to %s (%s), between the points %d and %d", points, formatTime(g.From),
+			formatTime(g.To), humanize.Duration(float64(g.To-g.From)/1000), g.Before, g.After)
+	}
 }
 
 func writeEncryption(w io.Writer, isEncrypted bool) {
@@ -163,6 +203,9 @@ func (st *storeStatus) writeText(w io.Writer) error {
 	writeField(w, "cluster", "%s", st.ClusterID)
 	writeField(w, "written", "%s ago (manifest %d)", humanize.Duration(st.WrittenAgo), st.Catalog.Manifest)
 	writeCatalog(w, st.Catalog)
+	for _, f := range st.Forks {
+		writeField(w, "fork", "%s", f)
+	}
 	if c := st.Contents; c != nil {
 		if len(c.Incomplete) > 0 {
 			writeField(w, "incomplete", "%s", humanize.FirstFew(c.Incomplete, maxNamed))

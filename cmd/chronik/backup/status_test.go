@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/cmd/chronik/output"
 )
@@ -35,4 +36,19 @@ func TestStatusOfPartialPoint(t *testing.T) {
 	f.ends[partitionOf(f.topics[0])] += 5
 	f.addPoint()
 	expect(t, output.ExitFailed, "status "+f.dir, "the newest whole point is 3", "incomplete: orders-0")
+}
+
+func TestStatusNamesGapsAndForks(t *testing.T) {
+	f := threePoints(t, "")
+	a, err := archive.Open(t.Context(), f.store)
+	f.must(err)
+	restored, err := a.Snapshot(t.Context(), 2)
+	f.must(err)
+	f.draft.Revive(restored)
+	f.ends[partitionOf(f.topics[0])] = 20
+	f.addPoint()
+	expect(t, 0, "status "+f.dir,
+		"gap: only 2 points from 2026-01-02T03:01:00Z to 2026-01-02T03:04:00Z (3 min 0 s), between the points 1 and 4",
+		"fork: point 4 (2026-01-02T03:04:00Z) continues the restored point 2; the branch that ends at point 3")
+	expect(t, 0, "status -o json "+f.dir, `"point_gaps":1,"point_gap_seconds":180`, `"restored_point":2`)
 }

@@ -143,7 +143,7 @@ func (p *program) chooseTarget(
 		if len(later) > 0 {
 			t.topic, t.offset = topic, later[rng.IntN(min(len(later), 20))].offset
 			t.flags = []string{"--at", fmt.Sprintf("%s:0:%d", topic, t.offset)}
-			point, err := a.PointBeforeOffset(ctx, t.positions[topic][0].Key.ID(), t.offset)
+			point, _, err := a.PointsAroundOffset(ctx, t.positions[topic][0].Key.ID(), t.offset, summary.Newest.Number)
 			if err == nil {
 				snapshot, err = a.Snapshot(ctx, point.Number)
 			}

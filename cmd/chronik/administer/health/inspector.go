@@ -80,7 +80,7 @@ func (in *Inspector) ClusterStatus() (*Status, error) {
 		st.Verdict = Broken
 	case len(st.Unreachable)+len(st.OfflineReplicas)+len(st.Blocked)+len(st.UnderReplicated)+len(st.downNodes())+
 		len(st.FullDisks) > 0,
-		st.hasClockSkew(), st.hasCriticalCondition():
+		st.hasClockSkew(), st.hasCriticalCondition(), condition.Has(st.Conditions, condition.ArchiveStopped):
 		st.Verdict = Degraded
 	}
 	st.advise(&sv.meta)

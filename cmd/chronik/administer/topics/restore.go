@@ -120,9 +120,12 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 		report.Next = o.applyCommand()
 		return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
 	}
+	// Only the first plan compares the point with the time that was asked for.
+	description := slices.Clone(plan.Description)
 	if err := o.request(s, true, plan); err != nil {
 		return err
 	}
+	plan.Description = description
 	reveal := operation.Reveal{ID: plan.ID, Name: o.Name, Replace: o.Replace}
 	if err = o.awaitFill(a, s, reveal); err == nil {
 		_, err = o.checkReplacement(s, plan) // a consumer may have started, or a disk filled up, during the fill
