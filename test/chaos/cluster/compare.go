@@ -112,7 +112,8 @@ func (p *program) comparePartitionLogs() error {
 	}
 	var errs []error
 	for name, copies := range replicas {
-		if !strings.HasPrefix(name, "churn-") { // each replica applies retention and compaction at its own time
+		// Each replica applies retention, compaction and DeleteRecords to its files at its own time.
+		if !strings.HasPrefix(name, "churn-") && !strings.HasPrefix(name, "timeline-") {
 			errs = append(errs, compareReplicaFiles(name, copies))
 		}
 	}

@@ -29,25 +29,27 @@ import (
 
 // options are the flags.
 type options struct {
-	bin, dir   string
-	nodes      int
-	seed       uint64
-	from       int // first round
-	rounds     int
-	limit      time.Duration
-	fault      string
-	pauseMax   time.Duration
-	producers  int
-	workers    int
-	partitions int
-	bulk       int           // bytes
-	pause      time.Duration // between two records of a producer
-	every      int
-	network    bool
-	tls        bool
-	pairs      bool
-	disk       string
-	restores   int
+	bin, dir     string
+	nodes        int
+	seed         uint64
+	from         int // first round
+	rounds       int
+	limit        time.Duration
+	fault        string
+	calmMax      time.Duration
+	pauseMax     time.Duration
+	producers    int
+	workers      int
+	partitions   int
+	bulk         int           // bytes
+	pause        time.Duration // between two records of a producer
+	every        int
+	network      bool
+	tls          bool
+	pairs        bool
+	disk         string
+	restores     int
+	restoreTimes int
 }
 
 func main() {
@@ -68,6 +70,7 @@ func main() {
 		"draw two faults for each round, while replicas are reassigned and records are deleted and compacted")
 	flag.BoolVar(&o.tls, "tls", false, "use TLS between the nodes")
 	flag.DurationVar(&o.pauseMax, "pause-max", 30*time.Second, "longest time for which a node is stopped with SIGSTOP")
+	flag.DurationVar(&o.calmMax, "calm-max", 1500*time.Millisecond, "longest time without a fault before a round")
 	flag.IntVar(&o.producers, "producers", 6, "number of producers")
 	flag.IntVar(&o.workers, "workers", 3, "number of clients for each of the two transactional workloads")
 	flag.IntVar(&o.partitions, "partitions", 6, "partitions of the topic")
@@ -81,6 +84,8 @@ func main() {
 			strings.Join(faultNames(diskFaults), ", ")+"; needs root")
 	flag.IntVar(&o.restores, "restores", 0,
 		"archive the cluster, and at the end restore this many random points and compare them with its logs")
+	flag.IntVar(&o.restoreTimes, "restore-times", 0, "archive the cluster to a store that fails while topics are "+
+		"created, emptied, purged and replaced, and at the end restore this many random times")
 	flag.Parse()
 	if err := o.run(); err != nil {
 		fmt.Fprintln(os.Stderr, "cluster: FAILED:", err)
@@ -162,6 +167,9 @@ func (p *program) repeatInstructions() string {
 	}
 	if o.restores > 0 {
 		line += fmt.Sprint(" --restores ", o.restores)
+	}
+	if o.restoreTimes > 0 {
+		line += fmt.Sprint(" --restore-times ", o.restoreTimes, " --calm-max ", o.calmMax)
 	}
 	if o.tls {
 		line += " --tls"

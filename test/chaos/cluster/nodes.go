@@ -102,7 +102,7 @@ func (p *program) initConfig() ([]byte, error) {
 	if o.pairs {
 		settings = slices.Concat(settings, churnSettings)
 	}
-	if o.restores > 0 {
+	if o.restores+o.restoreTimes > 0 {
 		settings = slices.Concat(settings, []string{"chronik.archive.url=" + o.archiveDir()})
 		err = errors.Join(err, os.MkdirAll(o.archiveDir(), 0o755))
 	}

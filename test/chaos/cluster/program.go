@@ -48,6 +48,7 @@ type program struct {
 	bursts   *ledger.Bursts
 	churn    *churn        // nil without --pairs
 	chain    *ledger.Chain // nil without --restores
+	timeline *timeline     // nil without --restore-times
 	loads    int           // the number of loads started so far
 
 	ackGaps   map[string][]time.Duration // by fault
@@ -101,6 +102,9 @@ func (p *program) start(ctx context.Context) error {
 		if err := p.churn.createTopics(ctx, p.adm); err != nil {
 			return err
 		}
+	}
+	if p.options.restoreTimes > 0 {
+		p.timeline = newTimeline(p.options, p.seeds)
 	}
 	return p.startWorkload()
 }
@@ -166,6 +170,9 @@ func (p *program) startWorkload() error {
 			return err
 		}
 	}
+	if p.timeline != nil {
+		p.timeline.start()
+	}
 	return errors.Join(p.load.Start(p.options.producers), p.consumer.Start(members))
 }
 
@@ -183,6 +190,11 @@ func (p *program) stopWorkload() error {
 			return err
 		}
 	}
+	if p.timeline != nil {
+		if err := p.timeline.stopAndWait(); err != nil {
+			return err
+		}
+	}
 	if unanswered > 0 {
 		return fmt.Errorf("%d records got no response from an undisturbed cluster within 30 s", unanswered)
 	}
@@ -196,7 +208,7 @@ func (p *program) runRound(ctx context.Context) error {
 		p.rng.Uint64()
 	}
 	f := p.faults[p.rng.IntN(len(p.faults))]
-	time.Sleep(p.randomDuration(300*time.Millisecond, 1500*time.Millisecond))
+	time.Sleep(p.randomDuration(p.options.calmMax/5, p.options.calmMax))
 	acked := p.ledger.Acked()
 	p.ledger.ResetAckGaps()
 	began := time.Now()
@@ -293,6 +305,11 @@ func (p *program) finish(ctx context.Context) error {
 	p.client.Close()
 	if p.options.restores > 0 {
 		if err := p.checkRestores(ctx); err != nil {
+			return err
+		}
+	}
+	if p.timeline != nil {
+		if err := p.checkRestoresByTime(ctx); err != nil {
 			return err
 		}
 	}

@@ -73,9 +73,10 @@ func (p *program) readOriginals(ctx context.Context) (err error) {
 
 // restoreTarget is what one restore asks for, and what it must produce.
 type restoreTarget struct {
-	flags     []string
-	point     archive.Point
-	positions map[string]map[int32]*archivepb.Position
+	flags      []string
+	point      archive.Point
+	positions  map[string]map[int32]*archivepb.Position
+	incomplete int // partitions, without those in the trash, which are not restored
 	// With an offset as the target, partition 0 of this topic continues up to offset.
 	topic  string
 	offset int64
@@ -102,7 +103,9 @@ func (p *program) checkRestores(ctx context.Context) error {
 	for i := range p.options.restores {
 		target, err := p.chooseTarget(ctx, a, rng, i == p.options.restores-1)
 		if err == nil {
-			err = p.restoreAndCompare(ctx, target)
+			err = p.withRestoredNode(ctx, target.flags, func(ctx context.Context, adm *kadm.Client, s []string) error {
+				return p.compareRestored(ctx, adm, s, target)
+			})
 		}
 		if err != nil {
 			return fmt.Errorf("restore with %v: %w", target.flags, err)
@@ -154,30 +157,35 @@ func (p *program) chooseTarget(
 		}
 	}
 	if t.point.Incomplete > 0 && !newest {
-		t.flags = append(t.flags, "--accept-loss", fmt.Sprint(t.point.Incomplete))
+		t.flags = append(t.flags, "--accept-loss", fmt.Sprint(t.incomplete))
 	}
 	return t, nil
 }
 
 func (t *restoreTarget) setPoint(s *archive.Snapshot) {
-	t.point, t.positions = s.Point, map[string]map[int32]*archivepb.Position{}
+	t.point, t.incomplete, t.positions = s.Point, 0, map[string]map[int32]*archivepb.Position{}
 	for _, topic := range s.Metadata.Topics {
 		t.positions[topic.Name] = map[int32]*archivepb.Position{}
 		for id, position := range s.Positions {
 			if string(id.TopicID[:]) == string(topic.Id) {
 				t.positions[topic.Name][id.Partition] = position
+				if position.Incomplete && topic.Hidden == nil {
+					t.incomplete++
+				}
 			}
 		}
 	}
 }
 
-// restoreAndCompare restores onto a new node. It keeps the node's directory if the result is wrong.
-func (p *program) restoreAndCompare(ctx context.Context, t restoreTarget) (err error) {
+// withRestoredNode restores onto a new node, and calls check with it. The node's directory stays until the next call.
+func (p *program) withRestoredNode(
+	ctx context.Context, flags []string, check func(context.Context, *kadm.Client, []string) error,
+) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	n := &node.Node{
 		Bin: p.options.bin, Dir: filepath.Join(p.options.dir, "restored"), Listen: p.seeds[0],
-		Settings: node.SmallFiles, Flags: append([]string{"--restore", p.options.archiveDir()}, t.flags...),
+		Settings: node.SmallFiles, Flags: append([]string{"--restore", p.options.archiveDir()}, flags...),
 	}
 	if n.Log, err = openNodeLog(p.options.dir, 0); err != nil {
 		return err
@@ -196,7 +204,11 @@ func (p *program) restoreAndCompare(ctx context.Context, t restoreTarget) (err e
 		return err
 	}
 	defer client.Close()
-	adm := kadm.NewClient(client)
+	return check(ctx, kadm.NewClient(client), seeds)
+}
+
+// compareRestored checks a node that was restored to a target.
+func (p *program) compareRestored(ctx context.Context, adm *kadm.Client, seeds []string, t restoreTarget) error {
 	if err := errors.Join(p.compareRecords(ctx, adm, seeds, t), p.checkGroupOffsets(ctx, adm, t)); err != nil {
 		return err
 	}
