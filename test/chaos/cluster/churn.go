@@ -32,8 +32,7 @@ const (
 // churnSettings make retention and compaction run all the time.
 var churnSettings = []string{
 	"log.retention.check.interval.ms=1000", "log.cleaner.backoff.ms=1000", "chronik.checkpoint.interval.ms=3000",
-	"log.cleaner.dedupe.buffer.size=4194304", "offsets.topic.num.partitions=3",
-	"transaction.state.log.num.partitions=3",
+	"log.cleaner.dedupe.buffer.size=4194304",
 }
 
 // churn writes to topics from which records legitimately disappear, and tracks which must remain.

@@ -102,6 +102,10 @@ func (p *program) initConfig() ([]byte, error) {
 	if o.pairs {
 		settings = slices.Concat(settings, churnSettings)
 	}
+	if o.pairs || o.restoreTimes > 0 { // few partitions make a resync and a restore fast
+		settings = slices.Concat(settings,
+			[]string{"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3"})
+	}
 	if o.restores+o.restoreTimes > 0 {
 		settings = slices.Concat(settings, []string{"chronik.archive.url=" + o.archiveDir()})
 		err = errors.Join(err, os.MkdirAll(o.archiveDir(), 0o755))
