@@ -55,3 +55,22 @@ func TestUpgradeWithCompactedArchive(t *testing.T) {
 	expectOutput(t, n, "topic describe people", "compact")
 	n.stop(t)
 }
+
+// TestUpgradeWithForkedArchive reads the archive of a node that was killed while its store was down, and whose point 2
+// another node then restored and continued. Offset 1 of the topic orders is "two" in the first branch.
+func TestUpgradeWithForkedArchive(t *testing.T) {
+	skipLongTest(t)
+	backup := unzipFixture(t, "archive/2026-12-forked.zip", "backup")
+	for line, want := range map[string]string{
+		"archive status": "point 4 (2026-12-27T05:13:06Z) continues the restored point 2",
+		"archive rehearse --plan --at 2026-12-27T05:12:56Z": "in a gap of the archive",
+		"archive rehearse --plan --at orders:0:1":           "use --at orders:0:1@3",
+	} {
+		if got := mustRunChronik(t, line+" "+backup); !strings.Contains(got, want) {
+			t.Errorf("%s prints %q, want %q", line, got, want)
+		}
+	}
+	n := serveWithFlags(t, t.TempDir(), []string{"--restore", backup, "--at", "orders:0:2@3"})
+	expectOutput(t, n, "consume orders --until-end", "^one\ntwo\n$")
+	n.stop(t)
+}
