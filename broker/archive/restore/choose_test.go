@@ -131,6 +131,15 @@ func TestPartialPointOffersAnEarlierOne(t *testing.T) {
 	checkError(t, err, "or choose an earlier point")
 }
 
+func TestTopicPlanNamesIncompleteInternalTopics(t *testing.T) {
+	s := newSource(t, "a")
+	s.logs[offsetsTopic].isStalled = true
+	s.produce("a", noProducer, "x")
+	s.commitOffset("app", "a", noProducer, 1)
+	s.point()
+	s.checkTopic("", "a", "0:x", "may lack records of __consumer_offsets, so the offsets of groups")
+}
+
 func TestDeletedTopicHasItsLastRecord(t *testing.T) {
 	s := newSource(t, "a", "b")
 	s.produce("a", noProducer, "first")

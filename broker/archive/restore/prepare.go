@@ -3,6 +3,7 @@ package restore
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -72,6 +73,7 @@ func Prepare(ctx context.Context, s store.Store, r Request) (*Plan, error) {
 		err = p.measureAge(ctx, r)
 	}
 	if err == nil && r.Topics != nil {
+		p.noteInternalTopics()
 		err = p.noteDeletions(ctx)
 	}
 	if err == nil {
@@ -171,6 +173,20 @@ func (p *Plan) checkLoss(ctx context.Context, r Request) error {
 	return rejectf("point %d (%s) is partial: the archive may lack records of %s (%s); restore it with "+
 		"--accept-loss %d, or %s", p.Point, formatTime(p.Time), humanize.Count(len(incomplete), "partition"),
 		humanize.FirstFew(incomplete, maxNamed), len(incomplete), other)
+}
+
+// noteInternalTopics says what it means for single topics if the point lacks records of an internal topic.
+func (p *Plan) noteInternalTopics() {
+	isIncomplete := func(id ident.TopicPartition) bool { return p.snapshot.Positions[id].GetIncomplete() }
+	for _, internal := range []struct{ name, effect string }{
+		{metadata.TransactionTopic, "a transaction that was being committed may be aborted in some partitions"},
+		{metadata.OffsetsTopic, "the offsets of groups may be older than the point, or missing"},
+	} {
+		if slices.ContainsFunc(p.internalPartitions(internal.name), isIncomplete) {
+			p.Notes = append(p.Notes,
+				fmt.Sprintf("the point may lack records of %s, so %s", internal.name, internal.effect))
+		}
+	}
 }
 
 // measureAge determines what the point of a plan lacks of the time that was asked for.
