@@ -18,7 +18,8 @@ import (
 
 // A round of --pairs injects two faults at once while an administrator moves replicas and deletes records. Some or all
 // nodes are killed, and they start again in any order. The faults are combined so that one intact copy of every
-// acknowledged record and a majority of the Raft state survive, so nothing may be lost and no operator may be needed.
+// acknowledged record and of the Raft state survives, so nothing may be lost. An operator is needed only in the case of
+// stale_majority.go.
 
 // pairFault is one half of a pair.
 type pairFault struct {
@@ -71,7 +72,8 @@ func injectPair(ctx context.Context, p *program) (string, error) {
 		}
 		return err
 	}
-	stop, err := p.churn.administer(ctx, p, twoCopies)
+	witness := p.soleRaftWitness(outage, faults, victims)
+	stop, err := p.churn.administer(ctx, p, twoCopies || witness != nil)
 	if err != nil {
 		return what, err
 	}
@@ -84,7 +86,7 @@ func injectPair(ctx context.Context, p *program) (string, error) {
 		err = each(func(f pairFault) func(*program, *member) error { return f.inject })
 	}
 	if err == nil {
-		err = p.startInAnyOrder(soleRaftWitness(outage, faults, victims))
+		err = p.startInAnyOrder(witness)
 	}
 	time.Sleep(p.randomDuration(0, 3*time.Second))
 	if stop(); err == nil {
@@ -111,26 +113,18 @@ func (p *program) takeDown(outage string, victims []*member, third *member) erro
 	return p.kill(victims...)
 }
 
-// soleRaftWitness returns the only node that still has all committed metadata, or nil if there are several. That is
-// the case when one of three nodes lagged and another is restored from a snapshot. If those two start first, they are a
-// majority that lacks committed entries, and the cluster needs `chronik recover` (docs/recovery/quorum.md).
-func soleRaftWitness(outage string, faults []pairFault, victims []*member) *member {
-	restored := slices.IndexFunc(faults, func(f pairFault) bool { return f.name == "snapshot" })
-	if outage != "lagging" || restored < 0 {
-		return nil
+// startInAnyOrder starts the nodes that are down, each after a random delay. If there is a sole witness of the
+// metadata, it starts either first or last.
+func (p *program) startInAnyOrder(witness *member) error {
+	if witness != nil && p.rng.IntN(2) == 0 {
+		return p.startStaleMajorityFirst(witness)
 	}
-	return victims[1-restored]
-}
-
-// startInAnyOrder starts the nodes that are down, each after a random delay. first, unless it is nil, gets a head
-// start.
-func (p *program) startInAnyOrder(first *member) error {
 	delays := map[*member]time.Duration{}
 	for _, n := range p.nodes {
 		delays[n] = p.randomDuration(0, 8*time.Second) * time.Duration(p.rng.IntN(2))
-		if n == first {
+		if n == witness {
 			delays[n] = 0
-		} else if first != nil {
+		} else if witness != nil {
 			delays[n] += 2 * time.Second
 		}
 	}
