@@ -243,7 +243,7 @@ var causes = []cause{
 		code: "log-damaged",
 		matches: func(f *finding.Finding) bool {
 			return isLog(f) &&
-				((f.FirstOffset != nil &&
+				(((f.FirstOffset != nil || inDir(f, datadir.TopicsDir)) &&
 					corruptWith(finding.BadBatch, finding.BadRecords, finding.BadOffset, finding.SegmentsOverlap,
 						finding.EpochsDiffer)(f)) ||
 					(corruptWith(finding.BadSum)(f) && f.Remedy == finding.Examine))

@@ -92,6 +92,11 @@ func TestCausesAreComplete(t *testing.T) {
 		"journal-older" {
 		t.Errorf("records after the end of an older WAL are %s", got)
 	}
+	// Zeros at the end of a segment show no offsets, but they have replaced records.
+	zeros := finding.Finding{Code: finding.BadBatch, Verdict: finding.Corrupt, File: "topics/orders-0/" + log0}
+	if i := slices.IndexFunc(causes, func(c cause) bool { return c.matches(&zeros) }); causes[i].code != "log-damaged" {
+		t.Errorf("a damaged batch without offsets is %s", causes[i].code)
+	}
 	lost := finding.Finding{
 		Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal", Next: "a command",
 	}
