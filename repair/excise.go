@@ -206,6 +206,10 @@ func (d *Draft) warnOlderValues(l *closedLog) {
 	case l.id.Topic == metadata.TransactionTopic:
 		d.AddSummary("%s: a transactional ID that loses its last state reverts to an earlier one; after startup, "+
 			"look for hanging transactions: chronik txn list", l.name())
+		if l.state == nil || d.membership().Replicated(l.id.Topic, l.id.Partition) {
+			d.AddSummary("%s: if that state is a commit in progress, the coordinator repeats it, which without "+
+				"KIP-890 also commits the producer's next transaction", l.name())
+		}
 	case l.Compacted:
 		d.AddSummary("%s is compacted: a key that loses its last value or its tombstone may show an older value again",
 			l.name())

@@ -22,15 +22,10 @@ import (
 
 // checkpointedLog returns the part of a partition that a state describes.
 func (d *Draft) checkpointedLog(st *logstate.State, cfg logstate.Config) *closedLog {
-	l := &closedLog{id: st.Identity, start: st.LogStart, state: st}
-	l.Log = salvage.Log{
-		FS: d.FS, Dir: d.Path(datadir.TopicsDir, st.Dir), Epochs: st.Epochs, End: st.End, EndExact: true,
-		OpenTxns: append([]segment.Txn{}, st.Txns...), Compacted: cfg.Compact,
+	return &closedLog{
+		Log: salvage.Checkpointed(d.FS, d.Path(datadir.TopicsDir, st.Dir), st, cfg.Compact), id: st.Identity,
+		start: st.LogStart, state: st,
 	}
-	for _, s := range st.Segments {
-		l.Segments = append(l.Segments, salvage.Segment{Base: s.Base, Size: s.Size, Exact: true})
-	}
-	return l
 }
 
 // findDamagedLogs scans the checkpointed files of every partition, and returns those with damaged batches. It leaves
@@ -263,13 +258,21 @@ func (d *Draft) exciseAndCheckpoint(l *closedLog) error {
 			return err
 		}
 	}
-	if l.hasTxns && !l.isLossless() {
+	if (l.hasTxns || d.hasTxnIndex(l)) && !l.isLossless() {
 		if err := Reindex(d, l.id.Topic, l.id.Partition); err != nil {
 			return err
 		}
 	}
 	_, err := d.recordIncident(incident)
 	return err
+}
+
+// hasTxnIndex reports whether any segment has a .txnindex, which may outlast all batches of its transactions.
+func (d *Draft) hasTxnIndex(l *closedLog) bool {
+	return slices.ContainsFunc(l.Segments, func(s salvage.Segment) bool {
+		_, err := d.FS.Stat(l.path(segment.TxnIndex, s.Base))
+		return err == nil
+	})
 }
 
 // hasMarkerFor reports whether the edits include a marker of a producer.

@@ -9,8 +9,6 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
-	"chronik.dev/chronik/broker/storage/salvage"
-	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/walinspect/records"
 )
@@ -24,6 +22,8 @@ type kafkaDir struct {
 	*kafkadir.Checkpoints
 	fs   vfs.FS
 	path string
+	// isSource means that the directory only supplies batches, and that its unreadable files can be done without.
+	isSource bool
 }
 
 func openKafkaDir(fsys vfs.FS, path string) (*kafkaDir, error) {
@@ -65,7 +65,7 @@ func (k *kafkaDir) open(topic string, number int32) (*closedLog, error) {
 	name := l.name()
 	dir := filepath.Join(k.path, name)
 	replica, err := kafkadir.ReadReplica(k.fs, dir)
-	if err == nil && !replica.HasEpochs {
+	if err == nil && !replica.HasEpochs && !k.isSource {
 		err = firstReadError(replica.Unusable)
 	}
 	if err != nil {
@@ -74,25 +74,14 @@ func (k *kafkaDir) open(topic string, number int32) (*closedLog, error) {
 	if replica.Files.Compacting() {
 		return nil, fmt.Errorf("%s: %w", name, errCompacting)
 	}
-	l.Log = salvage.Log{FS: k.fs, Dir: dir, Epochs: replica.Epochs, End: k.RecoveryPoints[name]}
-	for _, file := range replica.Files.Of(segment.Log) {
-		l.Segments = append(l.Segments, salvage.Segment{Base: file.Base, Size: file.Size()})
-	}
+	l.Log = k.DescribeLog(k.fs, dir, replica)
+	l.Compacted = l.Compacted || metadata.IsCoordinatorTopic(topic)
 	l.id.ID = replica.TopicID
 	l.orphans = replica.Files.Orphans()
 	l.start = k.LogStarts[name]
 	if len(l.Segments) > 0 {
 		l.start = max(l.start, l.Segments[0].Base)
 	}
-	// The checkpoints have no checksums. The log end is certain if the last snapshot of a clean shutdown confirms it.
-	for _, snapshot := range replica.Files.Of(segment.Snapshot) {
-		l.EndExact = k.CleanShutdown && snapshot.Base == l.End
-	}
-	if !l.EndExact {
-		l.End = max(l.End, k.HighWatermarks[name])
-	}
-	_, cleaned := k.CleanerOffsets[name]
-	l.Compacted = cleaned || metadata.IsCoordinatorTopic(topic)
 	return l, nil
 }
 

@@ -16,7 +16,6 @@ import (
 
 // scanKafkaLog looks for damage, including the segments and ends of segments that are missing.
 func (d *Draft) scanKafkaLog(l *closedLog) error {
-	l.GapsChecked = true
 	next, hasGap := l.start, len(l.Segments) == 0 || len(l.orphans) > 0
 	if len(l.Epochs) > 0 {
 		next = min(next, l.Epochs[0].Start)
@@ -35,8 +34,17 @@ func (d *Draft) scanKafkaLog(l *closedLog) error {
 	if err != nil {
 		return err
 	}
+	if len(l.Segments) == 0 && len(missing) == 0 {
+		missing = l.findAllMissing()
+	}
+	// The scan knows more than the verifier does about the damage that it has found itself.
+	missing = slices.DeleteFunc(missing, func(f finding.Finding) bool {
+		g, run := l.replica.DamageAt(*f.FirstOffset), l.replica.RunAt(*f.LastOffset)
+		return (g != nil && g.To > g.From && g.Last >= *f.LastOffset) ||
+			(run != nil && run.Size > 0 && run.Base <= *f.LastOffset)
+	})
 	// Records below the high watermark were acknowledged, even if this replica had not fsynced them.
-	reachesEnd := func(f finding.Finding) bool { return *f.LastOffset >= l.replica.IntactEnd() }
+	reachesEnd := func(f finding.Finding) bool { return *f.LastOffset >= l.replica.KnownEnd()-1 }
 	if n := len(l.Segments); n > 0 && l.Segments[n-1].Base < l.End && l.replica.IntactEnd() < l.End &&
 		l.replica.DamageAt(l.End-1) == nil && !slices.ContainsFunc(missing, reachesEnd) {
 		l.Segments[n-1].Size++
@@ -45,10 +53,6 @@ func (d *Draft) scanKafkaLog(l *closedLog) error {
 		return nil
 	}
 	for _, f := range missing {
-		// The scan knows more about a damaged end of a segment than the verifier does.
-		if g := l.replica.DamageAt(*f.FirstOffset); g != nil && g.To > g.From && g.Last >= *f.LastOffset {
-			continue
-		}
 		_, base, _ := segment.ParseName(filepath.Base(f.File))
 		// The first batch of a lost first segment may begin before the log start offset.
 		if len(l.orphans) > 0 && len(l.Segments) > 0 && base < l.Segments[0].Base {
@@ -63,10 +67,30 @@ func (d *Draft) scanKafkaLog(l *closedLog) error {
 			}
 			l.Segments = slices.Insert(l.Segments, i, salvage.Segment{Base: base})
 		}
-		l.Segments[i].Size++ // the scan reports the bytes that a file lacks as damage
-		l.start, l.End = min(l.start, *f.FirstOffset), max(l.End, *f.LastOffset+1)
+		// The scan reports the bytes that a file lacks as damage. It needs no hint for an end that it knows to be lost.
+		if g := l.replica.DamageAt(*f.FirstOffset); !exists || g == nil || g.Segment != base {
+			l.Segments[i].Size++
+		}
+		l.start = min(l.start, *f.FirstOffset)
+		if i == len(l.Segments)-1 {
+			l.End = max(l.End, *f.LastOffset+1)
+		}
 	}
 	return d.scan(l, nil)
+}
+
+// findAllMissing returns a finding for the offsets of a log without any segment, if a checkpoint shows that it had any.
+func (l *closedLog) findAllMissing() []finding.Finding {
+	first := l.start
+	if len(l.Epochs) > 0 {
+		first = max(first, l.Epochs[0].Start)
+	} else if len(l.orphans) > 0 {
+		first = max(first, l.orphans[0])
+	}
+	if first >= l.End {
+		return nil
+	}
+	return []finding.Finding{{File: segment.Log.Name(first), FirstOffset: &first, LastOffset: new(l.End - 1)}}
 }
 
 // leaveEndToLeader keeps a plan from filling an end of the log that was not fsynced, because Kafka fetches it from the

@@ -31,11 +31,8 @@ func (d *Draft) repairKafka() error {
 			return fmt.Errorf("%w: --from %s must be the log directory of another broker, with its %s", ErrRefused,
 				path, kafkadir.MetaFile)
 		}
-		other, err := openKafkaDir(d.base, path)
-		if err != nil {
-			return err
-		}
-		others = append(others, other)
+		others = append(others,
+			&kafkaDir{Checkpoints: kafkadir.ReadCheckpoints(d.base, path), fs: d.base, path: path, isSource: true})
 	}
 	err := d.eachKafkaLog("", 0, func(k *kafkaDir, l *closedLog) error {
 		return d.repairKafkaLog(k, l, others)
@@ -51,7 +48,7 @@ func (d *Draft) repairKafka() error {
 	}
 	advice := "if another broker has an intact replica, add --from with a copy of its log directory and lose nothing"
 	if len(d.From) > 0 {
-		advice = "the directories given with --from do not have the lost batches in the same leader epoch"
+		advice = "the directories given with --from lack the lost batches, or may have diverged before them"
 	}
 	d.AddSummary("%s; Apache Kafka does not fetch discarded offsets again, so this replica would differ from the "+
 		"others", advice)
@@ -134,12 +131,13 @@ func (l *closedLog) openReplicas(dirs []*kafkaDir) (sources []salvage.Source, er
 		if err != nil {
 			return nil, err
 		}
+		sameID := other.id.ID == l.id.ID || kafkadir.IsCorruptionOf(other.id.ID, l.id.ID)
 		hasNoID := other.id.ID == [16]byte{} || l.id.ID == [16]byte{}
-		if other.id.ID != l.id.ID && !(hasNoID && l.replica.SharesBatch(replica)) {
+		if !sameID && !(hasNoID && l.replica.SharesBatch(replica)) {
 			continue
 		}
 		sources = append(sources, replica.Source(l.replica.SharedEnd(replica)))
-		l.sources = append(l.sources, k.path+" has them in the same leader epoch")
+		l.sources = append(l.sources, k.path+" has them, and shares this log's history")
 	}
 	return sources, nil
 }
@@ -203,9 +201,10 @@ func (d *Draft) reindexKafkaLog(k *kafkaDir, l *closedLog) error {
 // rebuildKafkaTxnIndexes rebuilds the .txnindex files that are malformed, lack an aborted transaction or list a
 // committed one.
 func (d *Draft) rebuildKafkaTxnIndexes(l *closedLog, txns *segment.TxnCheck, end int64) error {
-	wrong := map[string]bool{}
-	txns.ReportDifferences(end, func(f finding.Finding) { wrong[f.File] = true })
-	aborted := txns.Aborted(end)
+	// A rebuilt file may lose an entry that belongs to another segment, so one wrong entry has all files rebuilt.
+	wrong := !l.isLossless()
+	txns.ReportDifferences(end, func(finding.Finding) { wrong = true })
+	stored := map[int64][]byte{}
 	for _, s := range l.Segments {
 		resume := d.FS.PauseReads()
 		old, err := vfs.ReadFile(d.FS, l.path(segment.TxnIndex, s.Base), maxSmallFile)
@@ -213,10 +212,17 @@ func (d *Draft) rebuildKafkaTxnIndexes(l *closedLog, txns *segment.TxnCheck, end
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		// An entry that begins too early is harmless only as long as no record or marker has been replaced.
-		text := segment.EncodeAbortedTxns(aborted[s.Base])
 		_, err = segment.DecodeAbortedTxns(old)
-		if bytes.Equal(old, text) || (err == nil && !wrong[segment.TxnIndex.Name(s.Base)] && l.isLossless()) {
+		stored[s.Base], wrong = old, wrong || err != nil
+	}
+	// An entry that begins too early is harmless as long as no record or marker has been replaced.
+	if !wrong {
+		return nil
+	}
+	aborted := txns.Aborted(end)
+	for _, s := range l.Segments {
+		text := segment.EncodeAbortedTxns(aborted[s.Base])
+		if bytes.Equal(stored[s.Base], text) {
 			continue
 		}
 		d.AddSummary("%s: aborted transactions of segment %d rebuilt from its batches", l.name(), s.Base)

@@ -107,9 +107,15 @@ func (n *node) append(l broker.LeaderLog, b *batch.Builder) {
 	n.t.Helper()
 	raw, err := b.Bytes(0, 0, -1, -1, -1)
 	must(n.t, err)
+	n.appendRaw(l, raw)
+}
+
+func (n *node) appendRaw(l broker.LeaderLog, raw []byte) {
+	n.t.Helper()
 	done := make(chan error, 1)
-	l.Append(raw, partition.AppendInfo{LeaderEpoch: l.LeaderEpoch(), Internal: true},
-		func(_ partition.Appended, err error) { done <- err })
+	l.Append(raw, partition.AppendInfo{
+		LeaderEpoch: l.LeaderEpoch(), Internal: true, InTxn: true, TxnVerifiedAt: l.HighWatermark(),
+	}, func(_ partition.Appended, err error) { done <- err })
 	must(n.t, <-done)
 }
 

@@ -40,6 +40,14 @@ func PlanRepair(d *Draft) error {
 	if d.IsKafka() {
 		return d.repairKafka()
 	}
+	if err := d.repairNode(); err != nil {
+		return err
+	}
+	return d.abortAfterStaleCommits()
+}
+
+// repairNode is PlanRepair for a data directory of chronik.
+func (d *Draft) repairNode() error {
 	for _, dir := range d.From {
 		owner, ok := statefile.ReadDirectoryID(d.base, filepath.Join(dir, datadir.ManifestBase))
 		if !ok || owner != d.DirID {
@@ -283,11 +291,7 @@ func (d *Draft) recoverWithLoss(lostReason string) (report *recovery.Report, err
 // loadMetadata sets o.Config to the topic configurations in the metadata, and returns the partitions in the metadata.
 // If the Raft state is missing or damaged, it uses default configurations and returns no partitions.
 func (d *Draft) loadMetadata(o *recovery.Options) ([]KnownPartition, error) {
-	o.Config = func(topic string) logstate.Config {
-		c := logstate.DefaultConfig()
-		c.Compact = metadata.IsCoordinatorTopic(topic)
-		return c
-	}
+	o.Config = defaultLogConfig
 	v, err := d.readRaft(math.MaxUint64)
 	var damaged *raftlog.DamageError
 	if errors.As(err, &damaged) || errors.Is(err, raftlog.ErrMissing) {
@@ -306,15 +310,24 @@ func (d *Draft) loadMetadata(o *recovery.Options) ([]KnownPartition, error) {
 			})
 		}
 	}
-	unknown := o.Config
-	o.Config = func(topic string) logstate.Config {
-		if t := image.StoredTopic(topic); t != nil {
-			node := config.New().WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], nil)
-			return logstate.NewConfig(node.Topic(t.Configs), t.Internal, t.IsReplicated())
-		}
-		return unknown(topic)
-	}
+	o.Config = func(topic string) logstate.Config { return LogConfig(image, topic) }
 	return list, nil
+}
+
+// LogConfig returns the configuration of a topic's logs as far as the metadata knows it.
+func LogConfig(image *metadata.Image, topic string) logstate.Config {
+	t := image.StoredTopic(topic)
+	if t == nil {
+		return defaultLogConfig(topic)
+	}
+	node := config.New().WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], nil)
+	return logstate.NewConfig(node.Topic(t.Configs), t.Internal, t.IsReplicated())
+}
+
+func defaultLogConfig(topic string) logstate.Config {
+	c := logstate.DefaultConfig()
+	c.Compact = metadata.IsCoordinatorTopic(topic)
+	return c
 }
 
 // summarizePartitions adds the outcome and the loss of each partition to the plan.
@@ -349,6 +362,7 @@ func (d *Draft) summarizePartitions(report *recovery.Report) {
 		d.AddSummary(
 			"these partitions continue with their remaining records, and it is unknown whether they had more: %s",
 			strings.Join(withPossibleLoss, ", "))
+		d.AddSummary("new records reuse the offsets of any such records, so a consumer that had read them skips as many")
 		d.RequireAcceptLoss(
 			"%s may have had records after their remaining ones, and any such records are lost",
 			humanize.Count(len(withPossibleLoss), "partition"))

@@ -151,7 +151,9 @@ func (r *reindexer) rebuildTxnIndexes() error {
 			return err
 		}
 		have, err := segment.DecodeAbortedTxns(text)
-		have = slices.DeleteFunc(have, func(a segment.AbortedTxn) bool { return a.LastOffset >= r.st.End })
+		if s.Base == r.st.ActiveSegment().Base {
+			have = slices.DeleteFunc(have, func(a segment.AbortedTxn) bool { return a.LastOffset >= r.st.End })
+		}
 		if err == nil && slices.Equal(have, want) {
 			continue
 		}

@@ -219,28 +219,7 @@ func (d *Draft) writeMarkers(l *partition.Log, list []*affectedTxn) error {
 // restoreLostMarkers completes the transactions that are open in partition logs only because their markers were lost,
 // if __transaction_state shows how they ended. It lists the other open transactions in the plan.
 func (d *Draft) restoreLostMarkers(logs []*partition.Log, known []KnownPartition) error {
-	// First, the last state of each transactional ID is read from __transaction_state.
-	ids := coordinatorStates{}
-	for _, l := range logs {
-		if l.Identity().Topic != metadata.TransactionTopic {
-			continue
-		}
-		if err := eachBatch(l, func(h *batch.Header, raw []byte) error {
-			if h.IsControl() {
-				return nil
-			}
-			return ids.addBatch(raw, false)
-		}); err != nil {
-			d.AddSummary("%s cannot be read completely: %v", l.Name(), err)
-		}
-	}
-	// Partition logs record producer IDs and not transactional IDs, so the states are indexed by producer.
-	byProducer := map[int64]*txn.Txn{}
-	for _, t := range ids {
-		if t.latest != nil {
-			byProducer[t.latest.Producer.ID] = t.latest
-		}
-	}
+	byProducer := d.readLastStates(logs)
 	for _, l := range logs {
 		id := l.Identity()
 		if !isSingleReplica(known, ident.TopicPartition{TopicID: id.ID, Partition: id.Partition}) {
@@ -274,10 +253,40 @@ func (d *Draft) restoreLostMarkers(logs []*partition.Log, known []KnownPartition
 						"shows how it ended: the node aborts it later, or run 'chronik txn abort' to abort it "+
 						"immediately",
 					l.Name(), p.ID, p.TxnStart)
+				d.addTransaction(TruncatedTransaction{
+					Topic: id.Topic, Partition: id.Partition, Producer: p.ID, First: p.TxnStart, Effect: MarkerRemoved,
+					Result: StillOpen,
+				})
 			}
 		}
 	}
 	return nil
+}
+
+// readLastStates returns the last state of each transactional ID in those of the logs that belong to
+// __transaction_state. Partition logs record producer IDs and not transactional IDs, so the result is by producer.
+func (d *Draft) readLastStates(logs []*partition.Log) map[int64]*txn.Txn {
+	ids := coordinatorStates{}
+	for _, l := range logs {
+		if l.Identity().Topic != metadata.TransactionTopic {
+			continue
+		}
+		if err := eachBatch(l, func(h *batch.Header, raw []byte) error {
+			if h.IsControl() {
+				return nil
+			}
+			return ids.addBatch(raw, false)
+		}); err != nil {
+			d.AddSummary("%s cannot be read completely: %v", l.Name(), err)
+		}
+	}
+	byProducer := map[int64]*txn.Txn{}
+	for _, t := range ids {
+		if t.latest != nil {
+			byProducer[t.latest.Producer.ID] = t.latest
+		}
+	}
+	return byProducer
 }
 
 // completedInEpoch reports whether the coordinator's last result belongs to the transaction that a producer wrote in
@@ -293,6 +302,27 @@ func completedInEpoch(t *txn.Txn, epoch int16) bool {
 // writeMarkersElsewhere writes markers to partitions other than the truncated one. It skips partitions that are offline
 // or have other replicas.
 func (d *Draft) writeMarkersElsewhere(list []*affectedTxn) error {
+	in := func(topic string, number int32) []*affectedTxn {
+		return slices.DeleteFunc(slices.Clone(list), func(e *affectedTxn) bool {
+			return e.info.Topic != topic || e.info.Partition != number
+		})
+	}
+	wanted := func(topic string, number int32) bool { return len(in(topic, number)) > 0 }
+	return d.withSingleReplicas(wanted, func(logs []*partition.Log) error {
+		for _, l := range logs {
+			if err := d.writeMarkers(l, in(l.Identity().Topic, l.Identity().Partition)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// withSingleReplicas opens the wanted partitions that are online and have no other replica, calls fn if there are any,
+// and checkpoints them.
+func (d *Draft) withSingleReplicas(
+	wanted func(topic string, number int32) bool, fn func([]*partition.Log) error,
+) error {
 	o, closePool, err := d.recoveryOptions()
 	if err != nil {
 		return err
@@ -308,10 +338,7 @@ func (d *Draft) writeMarkersElsewhere(list []*affectedTxn) error {
 	}
 	var keys []ident.TopicPartition
 	for k, h := range s.Partitions {
-		wanted := slices.ContainsFunc(list, func(e *affectedTxn) bool {
-			return e.info.Topic == h.Topic() && e.info.Partition == k.Partition
-		})
-		if wanted && !h.Dropped && h.State.ParkedLSN == 0 && isSingleReplica(known, k) {
+		if wanted(h.Topic(), k.Partition) && !h.Dropped && h.State.ParkedLSN == 0 && isSingleReplica(known, k) {
 			keys = append(keys, k)
 		}
 	}
@@ -326,14 +353,8 @@ func (d *Draft) writeMarkersElsewhere(list []*affectedTxn) error {
 	if err != nil {
 		return err
 	}
-	for _, l := range x.logs {
-		id := l.Identity()
-		own := slices.DeleteFunc(slices.Clone(list), func(e *affectedTxn) bool {
-			return e.info.Topic != id.Topic || e.info.Partition != id.Partition
-		})
-		if err := d.writeMarkers(l, own); err != nil {
-			return errors.Join(err, x.wal.Close())
-		}
+	if err := fn(x.logs); err != nil {
+		return errors.Join(err, x.wal.Close())
 	}
 	return x.close()
 }

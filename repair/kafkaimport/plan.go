@@ -34,9 +34,11 @@ func planLog(name partitionName, replicas []*replica, floor int64) (*logPlan, er
 		return cmp.Or(cmp.Compare(b.lastEpoch(), a.lastEpoch()), cmp.Compare(b.end, a.end),
 			cmp.Compare(b.rank(replicas), a.rank(replicas)), cmp.Compare(a.path, b.path))
 	})
+	p.preferUnknownEpochs()
 	newest := p.replicas[0]
 	for _, r := range p.replicas {
-		if p.limits[r] = math.MaxInt64; r.lastEpoch() != newest.lastEpoch() {
+		p.limits[r] = math.MaxInt64
+		if r != newest && (r.lastEpoch() != newest.lastEpoch() || newest.scanned.HasUnknownEpochs()) {
 			p.limits[r] = newest.scanned.SharedEnd(r.scanned)
 		}
 	}
@@ -45,8 +47,8 @@ func planLog(name partitionName, replicas []*replica, floor int64) (*logPlan, er
 	}
 	p.end = max(p.start, newest.end)
 	for _, r := range p.replicas {
-		// A replica whose batches and epochs are all lost may have had the newest history.
-		if p.limits[r] == math.MaxInt64 || len(r.epochs) == 0 {
+		// A replica that has lost its last batches and their epochs may have had the newest history.
+		if p.limits[r] == math.MaxInt64 || r.scanned.HasUnknownEpochs() {
 			p.end = max(p.end, r.durableEnd())
 		}
 	}
@@ -61,6 +63,24 @@ func planLog(name partitionName, replicas []*replica, floor int64) (*logPlan, er
 		p.addTailLoss(tail)
 	}
 	return p, nil
+}
+
+// preferUnknownEpochs lets a replica that has lost its last leader epochs define the history, if it is more likely to
+// have had the newest one than the first replica, which may then have diverged.
+func (p *logPlan) preferUnknownEpochs() {
+	first := p.replicas[0]
+	hasISR := slices.ContainsFunc(p.replicas, func(r *replica) bool { return r.inSync })
+	if i := slices.IndexFunc(p.replicas, func(r *replica) bool {
+		switch last := r.scanned.RunAt(r.end - 1); {
+		case r == first || !r.scanned.HasUnknownEpochs() || (hasISR && !r.inSync):
+			return false
+		case last != nil && last.Epoch > first.lastEpoch():
+			return true // only its last batch shows the epoch
+		}
+		return !first.inSync && !first.current && (r.inSync || r.durableEnd() > first.scanned.KnownEnd())
+	}); i > 0 {
+		p.replicas[0], p.replicas[i] = p.replicas[i], first
+	}
 }
 
 // mergeReplicas determines from which replica each offset is taken, and lists the losses.
@@ -158,6 +178,11 @@ func (p *logPlan) describeLoss(first, last int64) replay.Loss {
 		if d := r.scanned.DamageAt(first); d != nil && first < p.limits[r] && (d.To > d.From || d.ReadErr != nil) {
 			r.describe(d, &loss, "the batches are damaged, and no other replica has them")
 			break
+		}
+	}
+	for _, r := range p.replicas {
+		if r.scanned.RunAt(first) != nil && first >= p.limits[r] {
+			loss.Detail += fmt.Sprintf("; %s has batches at these offsets, but may have diverged", r.path)
 		}
 	}
 	return loss

@@ -2,7 +2,6 @@ package kafkaimport
 
 import (
 	"cmp"
-	"path/filepath"
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -16,16 +15,10 @@ const progressStep = 4 << 20
 // scan reads all segments of a replica and finds its intact batches. compacted means that the topic's cleanup policy
 // allows gaps between offsets.
 func (r *replica) scan(fsys vfs.FS, compacted, keepUnproven bool, progress func(bytes int64)) (err error) {
+	l := r.dir.DescribeLog(fsys, r.path, r.listing)
 	_, cleaned := r.dir.CleanerOffsets[r.String()]
 	r.cleanable = compacted || cleaned
-	l := &salvage.Log{
-		FS: fsys, Dir: r.path, Epochs: r.epochFile, End: r.durableEnd(), KeepUnproven: keepUnproven,
-		Compacted: r.cleanable || r.listing.Files.Compacting(),
-	}
-	for _, file := range r.files {
-		l.Segments = append(l.Segments,
-			salvage.Segment{Base: file.base, Size: file.size, Name: filepath.Base(file.path)})
-	}
+	l.Compacted, l.KeepUnproven = l.Compacted || compacted, keepUnproven
 	unreported, read := r.size(), int64(0)
 	r.scanned, err = l.Scan(func(b *salvage.Batch) error {
 		if read += int64(b.Size()); read >= progressStep {
@@ -46,7 +39,7 @@ func (r *replica) scan(fsys vfs.FS, compacted, keepUnproven bool, progress func(
 
 // durableEnd returns an offset that the replica's log is known to have reached, even if its batches are gone.
 func (r *replica) durableEnd() int64 {
-	end := max(r.dir.HighWatermarks[r.String()], r.dir.RecoveryPoints[r.String()])
+	end := r.scanned.Log.End
 	if len(r.files) > 0 {
 		end = max(end, r.files[len(r.files)-1].base)
 	}

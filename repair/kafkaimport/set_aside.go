@@ -19,7 +19,7 @@ func (im *importer) checkSetAside(topics map[string]*sourceTopic) {
 			if r.partitionName == kraftLog && im.report.MetadataOffset > 0 {
 				continue
 			}
-			if im.mayBeCurrent(r, topics[r.topic]) && !im.isHeldElsewhere(r) {
+			if t := topics[r.topic]; im.mayBeCurrent(r, t) && !im.isOutOfSync(r, t) && !im.isHeldElsewhere(r) {
 				im.report.Lost = append(im.report.Lost, replay.Loss{
 					Topic: r.topic, Partition: r.index, Last: -1, File: r.path, Verdict: string(finding.Ambiguous),
 					Detail: "this directory is left out, and no other replica is known to have its records; " +
@@ -38,6 +38,12 @@ func (im *importer) mayBeCurrent(r *replica, t *sourceTopic) bool {
 			kafkadir.StateOf(filepath.Base(r.path)) != kafkadir.Deleted
 	}
 	return r.topicID == t.id || r.topicID == [16]byte{}
+}
+
+// isOutOfSync reports whether the import uses a replica in the ISR, and the broker of r was not in it. t may be nil.
+func (im *importer) isOutOfSync(r *replica, t *sourceTopic) bool {
+	return r.dir.broker >= 0 && !t.isInSync(r) && kafkadir.StateOf(filepath.Base(r.path)) == kafkadir.Current &&
+		slices.ContainsFunc(im.replicas[r.partitionName], func(other *replica) bool { return other.inSync })
 }
 
 // isHeldElsewhere reports whether a replica that the import uses has the last record of r in the same leader epoch, or

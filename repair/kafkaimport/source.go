@@ -61,6 +61,10 @@ type replica struct {
 	scanned   *salvage.Replica
 	end       int64 // the offset after the last intact batch
 	epochs    []logstate.EpochEntry
+
+	// The metadata sets these fields, if it is known.
+	inSync  bool // the broker is in the ISR
+	current bool // the replica has batches of the current leader
 }
 
 // openLogDirs lists the replicas in the log directories, and checks that these belong to one stopped cluster.

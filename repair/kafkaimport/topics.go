@@ -4,10 +4,12 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/repair/replay"
 )
 
@@ -33,17 +35,19 @@ func (im *importer) matchReplicas() (map[string]*sourceTopic, error) {
 		}
 		t, replicas := topics[name.topic], im.replicas[name]
 		for _, r := range replicas {
-			if t != nil && !im.cluster.removed[r.topicID] && isCorruptionOf(r.topicID, t.id) {
+			r.inSync = t.isInSync(r)
+			if t != nil && !im.cluster.removed[r.topicID] && kafkadir.IsCorruptionOf(r.topicID, t.id) {
 				im.note("%s has a corrupted topic ID, which is taken for that of %s", r.path, t.name)
 				r.topicID = t.id
 			}
 		}
 		// A directory without a readable topic ID may be of an earlier topic, so it is used only if no other one fits,
-		// or if it has a batch of one that does.
+		// if it has a batch of one that does, or if it is the only one in the ISR.
 		var want [16]byte
 		if t != nil && slices.ContainsFunc(replicas, func(r *replica) bool { return r.topicID == t.id }) {
 			want = t.id
 			im.identifyByBatches(replicas, t.id)
+			identifyByISR(replicas, t.id)
 		}
 		im.replicas[name] = slices.DeleteFunc(replicas, func(r *replica) bool {
 			if t != nil && int(name.index) < len(t.partitions) && r.topicID == want {
@@ -68,18 +72,6 @@ func (im *importer) matchReplicas() (map[string]*sourceTopic, error) {
 	return topics, nil
 }
 
-// isCorruptionOf reports whether two topic IDs differ in one character of their text, which spans at most two bytes.
-// Topic IDs are random, so two topics never come that close.
-func isCorruptionOf(stored, id [16]byte) bool {
-	different := 0
-	for i := range id {
-		if stored[i] != id[i] {
-			different++
-		}
-	}
-	return stored != [16]byte{} && different > 0 && different <= 2
-}
-
 // identifyByBatches gives a topic ID to the replicas that lack one, and share a batch with a replica that has it.
 func (im *importer) identifyByBatches(replicas []*replica, id [16]byte) {
 	scan := func(r *replica) bool {
@@ -92,6 +84,28 @@ func (im *importer) identifyByBatches(replicas []*replica, id [16]byte) {
 			r.topicID = id
 		}
 	}
+}
+
+// identifyByISR gives a topic ID to the replicas in the ISR that lack one, if no other replica is in the ISR.
+func identifyByISR(replicas []*replica, id [16]byte) {
+	if slices.ContainsFunc(replicas, func(r *replica) bool { return r.inSync && r.topicID == id }) {
+		return
+	}
+	for _, r := range replicas {
+		if r.inSync && r.topicID == [16]byte{} {
+			r.topicID = id
+		}
+	}
+}
+
+// isInSync reports whether the metadata lists a replica in the ISR or as an eligible leader replica (KIP-966). Only
+// these are certain to have all committed records. t may be nil.
+func (t *sourceTopic) isInSync(r *replica) bool {
+	if t == nil || int(r.index) >= len(t.partitions) {
+		return false
+	}
+	p := &t.partitions[r.index]
+	return slices.Contains(p.isr, r.dir.broker) || slices.Contains(p.eligible, r.dir.broker)
 }
 
 // guessTopic adds the topic and the partition that the directories of a partition show.
@@ -132,23 +146,32 @@ func (im *importer) planPartition(t *sourceTopic, index int32) (*logPlan, error)
 		}}, nil
 	}
 	compacted := metadata.IsCoordinatorTopic(t.name) || im.defaults.Topic(im.topics[t.name].Configs).Compact
+	inSync := slices.Concat(source.isr, source.eligible)
 	for _, r := range replicas {
 		if err := r.scan(im.source, compacted, im.KeepUnproven, im.addProgress); err != nil {
 			return nil, err
 		}
+		r.current = len(inSync) > 0 && r.lastEpoch() >= source.leaderEpoch
 	}
 	plan, err := planLog(name, replicas, -1)
 	if err != nil {
 		return nil, err
 	}
-	// Only the members of the ISR and the eligible leader replicas (KIP-966) are certain to have all committed records.
-	inSync := slices.Concat(source.isr, source.eligible)
-	if len(inSync) > 0 && !slices.ContainsFunc(replicas, func(r *replica) bool {
-		return r.dir.broker < 0 || slices.Contains(inSync, r.dir.broker)
-	}) {
+	mayBeInSync := func(r *replica) bool { return r.dir.broker < 0 || r.inSync }
+	if len(inSync) > 0 && !slices.ContainsFunc(replicas, mayBeInSync) {
 		plan.lost = append(plan.lost, replay.Loss{
 			Topic: t.name, Partition: index, First: plan.end, Last: -1, Verdict: string(finding.Ambiguous),
 			Detail: fmt.Sprintf("none of these replicas was in the ISR; the brokers %v may have later records", inSync),
+		})
+	}
+	// Either the metadata is outdated, or the leader epoch that makes the other replica newer is corrupted.
+	if i := slices.IndexFunc(replicas, func(r *replica) bool { return r.inSync && plan.limits[r] < r.end }); i >= 0 &&
+		!slices.ContainsFunc(replicas, func(r *replica) bool { return r.inSync && plan.limits[r] == math.MaxInt64 }) {
+		plan.lost = append(plan.lost, replay.Loss{
+			Topic: t.name, Partition: index, First: plan.limits[replicas[i]], Last: -1, File: replicas[i].path,
+			Verdict: string(finding.Ambiguous),
+			Detail: "this replica was in the ISR, but its later records are left out, because a replica outside the " +
+				"ISR has a higher leader epoch; to import them, leave out that other replica",
 		})
 	}
 	return plan, nil

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chronik.dev/chronik/broker/metadata"
@@ -18,10 +19,12 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/recovery"
+	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair"
 )
 
 // source is the data directory that a replay reads.
@@ -47,6 +50,12 @@ type sourcePartition struct {
 	dir          string
 	walBatches   int64 // number of batches that come from the WAL
 	walBytes     int64 // size of those batches
+	compacted    bool
+	damaged      atomic.Bool // a scan has found damage, even if only before the log start
+}
+
+func (p *sourcePartition) path(base int64) string {
+	return filepath.Join(p.dir, segment.Log.Name(base))
 }
 
 func (p *sourcePartition) name() string { return logstate.DirName(p.Topic, p.Partition) }
@@ -70,6 +79,14 @@ func openSource(fsys vfs.FS, dir string, progress func(int64)) (*source, error) 
 	s.id, s.copies = info.Identity, info.Copies
 	if err := s.dryRunRecovery(); err != nil {
 		return nil, err
+	}
+	// Without the metadata, any partition may be compacted. The replay reports that damage when it needs the metadata.
+	image, err := s.readMetadata()
+	for _, p := range s.parts {
+		p.compacted = true
+		if err == nil {
+			p.compacted = repair.LogConfig(image, p.Topic).Compact
+		}
 	}
 	return s, nil
 }
@@ -212,87 +229,69 @@ func (s *source) logBytes() (n int64) {
 	return n
 }
 
-// readFiles calls fn for each checkpointed batch of a partition that ends at or after the offset from. It reports
-// damage to lost and continues. raw is valid only during the call of fn.
+// readFiles calls fn for each checkpointed batch of a partition that ends at or after the offset from, and then lost
+// for each damaged range. raw is valid only during the call of fn.
 func (s *source) readFiles(
 	p *sourcePartition, from int64, fn func(h *batch.Header, raw []byte) error, lost func(Loss),
 ) error {
-	segs := p.Files.Segments
-	for i, g := range segs {
-		end := p.Files.End
-		if i+1 < len(segs) {
-			end = segs[i+1].Base
+	l := salvage.Checkpointed(s.fs, p.dir, &p.Files, p.compacted)
+	for len(l.Segments) > 1 && l.Segments[1].Base <= from {
+		l.Segments = l.Segments[1:]
+	}
+	current := int64(-1)
+	replica, err := l.Scan(func(b *salvage.Batch) error {
+		// The replay holds no lock on the source, so it checks before each segment that no node has started.
+		if b.Segment != current {
+			current = b.Segment
+			if err := s.checkNotStarted(); err != nil {
+				return err
+			}
 		}
-		if g.Size == 0 || end <= from {
+		s.progress(int64(len(b.Raw)))
+		if b.LastOffset() < from {
+			return nil
+		}
+		return fn(&b.Header, b.Raw)
+	})
+	if err != nil {
+		return err
+	}
+	for _, d := range replica.Damage {
+		detail := s.describeDamage(p, d)
+		if detail == "" {
 			continue
 		}
-		// The replay holds no lock on the source, so it checks before each segment that no node has started.
-		if err := s.checkNotStarted(); err != nil {
-			return err
-		}
-		if err := s.readSegment(p, g, end, from, fn, lost); err != nil {
-			return err
+		p.damaged.Store(true)
+		if d.Last >= max(from, p.LogStart) || d.Last < d.First {
+			lost(Loss{
+				Topic: p.Topic, Partition: p.Identity.Partition, First: d.First, Last: d.Last,
+				Offset: d.From, end: d.To,
+				File: relativePath(s.dir, p.path(d.Segment)), Verdict: string(finding.Corrupt), Detail: detail,
+			})
 		}
 	}
 	return nil
 }
 
-// readSegment is readFiles for one segment, whose offsets are below end.
-func (s *source) readSegment(
-	p *sourcePartition, seg logstate.SegmentState, end, from int64, fn func(h *batch.Header, raw []byte) error,
-	lost func(Loss),
-) error {
-	name := segment.Log.Name(seg.Base)
-	path := filepath.Join(p.dir, name)
-	next, shortFileDetail, tailReported := seg.Base, "", false
-	report := func(first, last, at, length int64, verdict finding.Verdict, detail string) {
-		if last >= max(from, p.LogStart) || last < first {
-			lost(Loss{
-				Topic: p.Topic, Partition: p.Identity.Partition, First: first, Last: last,
-				File: relativePath(s.dir, path), Offset: at, Verdict: string(verdict), Detail: detail, end: at + length,
-			})
-		}
+// describeDamage says what is wrong with a range of a segment. It returns "" for the offsets at the end of a checkpoint
+// that no batch ever had, which a truncation inside a batch leaves.
+func (s *source) describeDamage(p *sourcePartition, d *salvage.Damage) string {
+	i := slices.IndexFunc(p.Files.Segments, func(g logstate.SegmentState) bool { return g.Base == d.Segment })
+	size := p.Files.Segments[i].Size
+	info, err := s.fs.Stat(p.path(d.Segment))
+	switch {
+	case size == 0:
+		return ""
+	case err != nil:
+		return "the file is missing"
+	case info.Size() < size && d.To == info.Size():
+		return fmt.Sprintf("the file has %d bytes, but the checkpoint says %d", info.Size(), size)
+	case d.To == d.From:
+		return ""
+	case d.Restored:
+		return "the header or the marker is damaged, and a repair can restore it"
 	}
-	_, err := segment.Verify(s.fs, p.dir, seg.Base, segment.VerifyOptions{
-		Size: seg.Size,
-		Batch: func(pos int64, h batch.Header, raw []byte) error {
-			s.progress(int64(len(raw)))
-			// No CRC covers the base offset, and no later batch contradicts that of a segment's last one.
-			if h.LastOffset() >= end && pos+int64(h.Size()) == seg.Size {
-				report(next, end-1, pos, int64(h.Size()), finding.Corrupt, "the base offset of the batch is too high")
-				return nil
-			}
-			next = h.LastOffset() + 1
-			if h.LastOffset() < from {
-				return nil
-			}
-			return fn(&h, raw)
-		},
-	}, func(f finding.Finding) {
-		f.SetDefaultReason()
-		detail := f.Reason + ": " + f.Evidence
-		first, last, _ := f.OffsetRange()
-		switch verdict := finding.Corrupt.MoreSevere(f.Verdict); {
-		case f.File != name: // damage in an index loses no records
-		case f.Code == finding.FileShort:
-			// A short file is reported after the scan, when the last intact offset is known.
-			shortFileDetail = detail
-		case f.Offset+f.Length >= seg.Size || shortFileDetail != "":
-			// The damage reaches the end of the file, so all remaining offsets of the segment are lost.
-			tailReported = true
-			report(*f.FirstOffset, end-1, f.Offset, f.Length, verdict, detail)
-		default:
-			report(first, last, f.Offset, f.Length, verdict, detail)
-		}
-	})
-	if errors.Is(err, fs.ErrNotExist) {
-		report(seg.Base, end-1, 0, 0, finding.Corrupt, "the file is missing")
-		return nil
-	}
-	if err == nil && shortFileDetail != "" && !tailReported {
-		report(next, end-1, 0, 0, finding.Corrupt, shortFileDetail)
-	}
-	return err
+	return "the batches are damaged"
 }
 
 // readAfterCheckpoint calls fn for the batches in a partition's files after the checkpoint, up to the first gap or

@@ -366,7 +366,7 @@ func (r *dirReplay) checkDiskSpace() error {
 
 // copyDir recursively copies the entries of a source directory that keep accepts. It ignores a missing directory.
 func (r *dirReplay) copyDir(name string, keep func(string) bool) error {
-	entries, err := r.o.FS.ReadDir(filepath.Join(r.o.Dir, name))
+	entries, err := r.disk.ReadDir(filepath.Join(r.o.Dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -396,7 +396,7 @@ func (r *dirReplay) copyDir(name string, keep func(string) bool) error {
 // copyPartition copies a partition's files up to the checkpoint, including the active segment up to its checkpointed
 // size. If the WAL is damaged or some batches bypassed it, it copies the files completely, because recovery needs them.
 func (r *dirReplay) copyPartition(p *sourcePartition) error {
-	entries, err := r.o.FS.ReadDir(p.dir)
+	entries, err := r.disk.ReadDir(p.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // scanSource has reported the loss
 	}
@@ -506,6 +506,7 @@ func (r *dirReplay) compareWithSource(states []logstate.State) error {
 				hex.EncodeToString(p.ID[:]))
 		}
 		replayed := &sourcePartition{Identity: st.Identity, dir: filepath.Join(out.dir, datadir.TopicsDir, st.Dir)}
+		replayed.compacted = p.compacted
 		replayed.Files, replayed.LogStart, replayed.End = *st, st.LogStart, st.End
 		if err := r.comparePartition(out, p, replayed); err != nil {
 			return err

@@ -25,7 +25,8 @@ type SalvageOptions struct {
 
 // salvage repairs the damage that the copy has inherited, and updates the report.
 func (r *dirReplay) salvage() error {
-	if len(r.report.Lost) == 0 && !r.disk.hasFailed() {
+	damaged := slices.ContainsFunc(r.s.parts, func(p *sourcePartition) bool { return p.damaged.Load() })
+	if len(r.report.Lost) == 0 && !damaged && !r.disk.hasFailed() {
 		return nil
 	}
 	// A replica that discards records would differ from the other replicas for good.

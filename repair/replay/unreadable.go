@@ -13,18 +13,24 @@ import (
 	"syscall"
 
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/internal/vfs"
 )
 
 // Unreadable is a range of a file that the disk failed to read.
 type Unreadable struct {
-	File   string `json:"file"` // relative to the data directory
+	File   string `json:"file"` // relative to the data directory; DIR/* is the listing of a directory
 	Offset int64  `json:"offset"`
 	Length int64  `json:"length"`
 	Error  string `json:"error"`
 }
 
 func (u Unreadable) String() string {
+	if filepath.Base(u.File) == "*" {
+		return fmt.Sprintf("the listing of %s: %s", filepath.Dir(u.File), u.Error)
+	}
 	return fmt.Sprintf("%s, %d bytes at byte %d: %s", u.File, u.Length, u.Offset, u.Error)
 }
 
@@ -64,6 +70,53 @@ func (d *failingDisk) OpenFile(name string, flag int) (vfs.File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return &failingFile{File: f, disk: d, name: relativePath(d.dir, name), size: size}, nil
+}
+
+// ReadDir implements vfs.FS. If a directory cannot be listed because of EIO, it returns those of its files that the
+// checkpoint names and that can still be found.
+func (d *failingDisk) ReadDir(name string) ([]fs.FileInfo, error) {
+	infos, err := d.FS.ReadDir(name)
+	if !errors.Is(err, syscall.EIO) {
+		return infos, err
+	}
+	names, known := d.checkpointedNames(relativePath(d.dir, name))
+	if !known {
+		return nil, err
+	}
+	d.add(Unreadable{File: filepath.Join(relativePath(d.dir, name), "*"), Error: syscall.EIO.Error()})
+	infos = nil
+	for _, entry := range names {
+		if info, err := d.Stat(filepath.Join(name, entry)); err == nil {
+			infos = append(infos, info)
+		}
+	}
+	return infos, nil
+}
+
+// checkpointedNames returns the sorted names that topics/ or the directory of a partition has by the checkpoint.
+func (d *failingDisk) checkpointedNames(dir string) (names []string, known bool) {
+	if dir != datadir.TopicsDir && filepath.Dir(dir) != datadir.TopicsDir {
+		return nil, false
+	}
+	id, ok := statefile.ReadDirectoryID(d.FS, filepath.Join(d.dir, datadir.WALDir, datadir.ManifestBase))
+	checkpoint, _, err := logstate.LoadCheckpoint(d.FS, d.dir, id)
+	if !ok || err != nil {
+		return nil, false
+	}
+	for _, st := range checkpoint.Partitions {
+		if dir == datadir.TopicsDir {
+			names = append(names, st.Dir)
+		} else if st.Dir == filepath.Base(dir) {
+			names = append(names, segment.MetaFileName, segment.EpochFileName, segment.SumsFileName)
+			for _, s := range st.Segments {
+				for _, kind := range []segment.Kind{segment.Log, segment.Index, segment.TimeIndex, segment.TxnIndex} {
+					names = append(names, kind.Name(s.Base))
+				}
+			}
+		}
+	}
+	slices.Sort(names)
+	return names, true
 }
 
 // add records an unreadable range.

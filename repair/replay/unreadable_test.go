@@ -21,6 +21,14 @@ type badRange struct {
 	prefix   string
 	from, to int64
 	onOpen   bool
+	onList   bool // the directory with exactly that name cannot be listed
+}
+
+func (b badRange) ReadDir(name string) ([]fs.FileInfo, error) {
+	if b.onList && filepath.ToSlash(name) == b.prefix {
+		return nil, &fs.PathError{Op: "readdir", Path: name, Err: syscall.EIO}
+	}
+	return b.FS.ReadDir(name)
 }
 
 func (b badRange) OpenFile(name string, flag int) (vfs.File, error) {
@@ -122,6 +130,8 @@ func TestToDirSalvagesUnreadableFiles(t *testing.T) {
 		{badRange{prefix: segment + ".log", onOpen: true}, true},
 		{badRange{prefix: "topics/a-0/", to: math.MaxInt64}, true},
 		{badRange{prefix: "topics/a-0/chronik.sums", to: math.MaxInt64}, false},
+		{badRange{prefix: "topics/a-0", onList: true}, false},
+		{badRange{prefix: "topics", onList: true}, false},
 		{badRange{prefix: "identity.0", onOpen: true}, false},
 		{badRange{prefix: "identity", to: math.MaxInt64}, false},
 		{badRange{prefix: "wal/checkpoint", to: math.MaxInt64}, false},

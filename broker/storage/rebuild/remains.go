@@ -61,7 +61,7 @@ func describeFiles(fsys vfs.FS, dir string, st logstate.State, cfg logstate.Conf
 		})
 		// Missing offsets count as compacted, and not as lost, only if the files have their checkpointed sizes.
 		switch {
-		case !exists && cfg.Compact:
+		case !exists && (cfg.Compact || (i > 0 && l.Segments[i-1].Exact)):
 			l.Segments = slices.Insert(l.Segments, i, salvage.Segment{Base: listed.Base, Size: listed.Size})
 		case exists:
 			l.Segments[i].Exact = l.Segments[i].Size == listed.Size

@@ -109,7 +109,10 @@ func (rs *resyncer) resync() error {
 	if err := vfs.RemoveAll(rs.env.FS, rs.tempDir()); err != nil {
 		return err
 	}
-	var err error
+	err := rs.quarantineUnreadableFiles()
+	if err != nil {
+		return err
+	}
 	known := logstate.State{Identity: rs.st.Identity, Segments: rs.opts.Segments}
 	if rs.own, err = scanOffline(rs.env, known, rs.cfg, rs.opts.Epoch); err != nil {
 		return err
@@ -129,9 +132,10 @@ func (rs *resyncer) resync() error {
 	}
 	// Local batches in another epoch than the leader's are not the leader's batches.
 	rs.own.Runs = slices.DeleteFunc(rs.own.Runs, func(c salvage.Run) bool {
-		first, last := max(c.First, rs.leader.LogStart), min(c.End, rs.leader.CommonEnd)-1
+		first, last := max(c.First, c.Base, rs.leader.LogStart), min(c.End, rs.leader.CommonEnd)-1
 		return first <= last && len(rs.leader.Epochs) > 0 &&
-			(logstate.EpochAt(rs.leader.Epochs, first) > c.Epoch || logstate.EpochAt(rs.leader.Epochs, last) != c.Epoch)
+			(logstate.EpochAt(rs.leader.Epochs, first) != c.Epoch ||
+				logstate.EpochAt(rs.leader.Epochs, last) != c.Epoch)
 	})
 	rs.nextOffset = rs.leader.LogStart
 	// Segments after the divergence point are left out, and are removed when the log is opened.

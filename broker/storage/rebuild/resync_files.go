@@ -1,8 +1,10 @@
 package rebuild
 
 import (
+	"errors"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -47,6 +49,27 @@ func (rs *resyncer) describeSegment(seg salvage.Segment) segmentScan {
 		s.lastEnd = c.End
 	}
 	return s
+}
+
+// quarantineUnreadableFiles moves away the files other than segments that the disk cannot read. They are derived again,
+// like missing ones.
+func (rs *resyncer) quarantineUnreadableFiles() error {
+	infos, _ := rs.env.FS.ReadDir(rs.dir) // the scan reports a directory that cannot be listed
+	for _, info := range infos {
+		if kind, _, ok := segment.ParseName(info.Name()); !ok || kind == segment.Log {
+			continue
+		}
+		_, err := vfs.ReadFile(rs.env.FS, filepath.Join(rs.dir, info.Name()), info.Size())
+		if !errors.Is(err, syscall.EIO) {
+			continue
+		}
+		to, err := rs.opts.Quarantine(rs.relativePath(info.Name()), "the disk cannot read it")
+		if err != nil {
+			return err
+		}
+		rs.result.Quarantined = append(rs.result.Quarantined, to)
+	}
+	return nil
 }
 
 // tempDir returns the directory in which new segments are built.

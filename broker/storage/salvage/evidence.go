@@ -43,11 +43,12 @@ type snapshot struct {
 	open   []segment.Txn
 }
 
-func readEvidence(sources []Source) *evidence {
+// readEvidence reads the files of the local sources of a log that ends at the offset end.
+func readEvidence(sources []Source, end int64) *evidence {
 	e := &evidence{}
 	for i, s := range sources {
 		if s.Local != nil {
-			e.read(i, s.Local.Log, s.End)
+			e.read(i, s.Local.Log, min(s.End, end))
 		}
 	}
 	slices.SortStableFunc(e.aborts, func(a, b *listedAbort) int { return cmp.Compare(a.LastOffset, b.LastOffset) })

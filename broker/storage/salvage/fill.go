@@ -63,10 +63,11 @@ func (j *judge) fill(chains []*chain, holes []*Damage) error {
 		markers[s] = offset
 	}
 	for _, c := range chains {
-		first := c.stretches[0].first
+		first := c.stretches[0].named
 		for i, s := range c.stretches {
-			if i > 0 && (len(c.stretches[i-1].places) > 0 || !c.stretches[i-1].hasIntact) {
-				first = s.first
+			if i > 0 && (len(c.stretches[i-1].places) > 0 || !c.stretches[i-1].hasIntact ||
+				(!c.stretches[i-1].hasRecords && first == c.stretches[i-1].named)) {
+				first = s.named
 			}
 			j.listTxn(c.producer, first, s, markers)
 		}

@@ -4,10 +4,12 @@ import (
 	"hash/crc32"
 	"math"
 	"math/bits"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -93,7 +95,7 @@ func (s *scanner) offsetFits(b *Batch) bool {
 	if last, ok := s.reader.IndexedOffset(b.Pos); ok && last == end-1 {
 		return true
 	}
-	if b.Pos == s.doubtful {
+	if b.Pos == s.doubtful || s.skipsKnownOffset(b) || s.isMisplaced(b) {
 		return false
 	}
 	bases := s.impliedBases(b)
@@ -123,10 +125,99 @@ func (s *scanner) offsetFits(b *Batch) bool {
 		return exact && s.damage == nil && bases[0] != bases[1] && s.fitsBeforeWitnesses(b, bases)
 	case !exact:
 		// Each lost record took at least a byte, unless it was compressed very well.
-		return len(bases) == 0 && b.BaseOffset > s.next && b.BaseOffset-s.next <= b.Pos-s.damage.From
+		return len(bases) == 0 && b.BaseOffset > s.next && b.BaseOffset-s.next <= b.Pos-s.damage.From &&
+			!s.reachesEndIfFlipped(b)
 	}
 	// The first gap of a log, in one byte of the offset, is more likely to be damage.
 	return !differInOneByte(b.BaseOffset, s.expected) && s.fitsBeforeWitnesses(b, bases)
+}
+
+// skipsKnownOffset reports whether the gap before a batch has an offset that compaction cannot have removed from this
+// segment: the start of a missing segment, or the last offset that a checkpoint knows of the active one.
+func (s *scanner) skipsKnownOffset(b *Batch) bool {
+	if s.limit == math.MaxInt64 && s.damage == nil && s.next < s.log.End && s.log.End <= b.BaseOffset {
+		return true
+	}
+	// An interrupted compaction leaves such an index too, but then the batches lead to the end of the file.
+	return !s.seg.Exact && s.nextIndex() <= b.BaseOffset && (b.Pos == 0 || !s.reader.IsProven(b.Pos))
+}
+
+// hasForeignBody reports whether a sector that was written to the wrong place begins inside the header of the batch
+// in [pos, end), before its CRC. The batch then has its own offset, but the valid CRC and records of another
+// batch. That sector continues with the header of the other batch's successor.
+func (s *scanner) hasForeignBody(h *batch.Header, pos, end int64) bool {
+	if vfs.SectorSize-pos%vfs.SectorSize > batch.CRCPosition || end%vfs.SectorSize == 0 || h.Magic != 2 {
+		return false
+	}
+	next, _ := s.reader.Header(end)
+	expected := h.LastOffset() + 1
+	isGap := s.replica.Compacted && next.BaseOffset > expected && next.BaseOffset < s.limit
+	if next.Magic != 2 || isGap || bits.OnesCount64(uint64(next.BaseOffset^expected)) <= 1 {
+		return false
+	}
+	// If the log continues after that header, no sector has been replaced.
+	return !s.reader.IsProven(end)
+}
+
+// maxMisplaced is the size in bytes of the largest misplaced write that isMisplaced recognizes.
+const maxMisplaced = 4096
+
+// lookahead is what follows the current batch.
+type lookahead struct {
+	validTo int64   // the batches before this position have valid CRCs
+	damaged bool    // the one at validTo has none
+	bounded bool    // its header says where it ends, so that the batches after it are not part of its value
+	resumed []int64 // the base offsets of the first valid batches after that damage
+}
+
+// isMisplaced reports whether a batch that follows a gap is part of a sector that was written to the wrong place. Such
+// a sector soon ends in damage, after which the log resumes inside the gap.
+func (s *scanner) isMisplaced(b *Batch) bool {
+	a := &s.ahead
+	if a.validTo <= b.Pos {
+		*a = lookahead{validTo: b.Pos + int64(b.Size())}
+	}
+	for !a.damaged && a.validTo < min(s.size, b.Pos+maxMisplaced) {
+		h, sane := s.reader.Header(a.validTo)
+		end := a.validTo
+		if sane {
+			end += int64(h.Size())
+		}
+		if sane && s.reader.HasValidCRC(a.validTo, &h) {
+			a.validTo = end
+			continue
+		}
+		a.damaged, a.bounded, a.resumed = true, sane, s.basesAfter(end)
+		_, b.Raw, _ = s.reader.Batch(b.Pos) // the search has reused the buffer
+	}
+	inGap := 0
+	for _, base := range a.resumed {
+		if s.next < base && base < b.BaseOffset {
+			inGap++
+		}
+	}
+	return inGap > 1 || (inGap == 1 && (a.bounded || slices.Contains(a.resumed, b.BaseOffset)))
+}
+
+// basesAfter returns the base offsets of the first batches with a valid CRC after the damage at pos. They need no
+// proof, because they are only witnesses against another batch.
+func (s *scanner) basesAfter(pos int64) (bases []int64) {
+	for end := min(s.size, pos+segment.MaxBatch); len(bases) < maxWitnesses; {
+		if pos = s.reader.NextValid(pos, end); pos >= end {
+			break
+		}
+		h, _ := s.reader.Header(pos)
+		bases = append(bases, h.BaseOffset)
+		pos += int64(h.Size())
+	}
+	return bases
+}
+
+// reachesEndIfFlipped reports whether a batch would end exactly at the known end of the log, if one bit of its base
+// offset were different.
+func (s *scanner) reachesEndIfFlipped(b *Batch) bool {
+	base := s.log.End - span(&b.Header)
+	return base >= s.next && bits.OnesCount64(uint64(base^b.BaseOffset)) == 1
 }
 
 // fitsBeforeWitnesses reports whether a batch of a compacted log leaves room for the batches after it.

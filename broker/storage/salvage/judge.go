@@ -51,11 +51,13 @@ const (
 // stretch is a sequence of one producer's transactional batches without a hole or a marker between them, so they have
 // one outcome.
 type stretch struct {
-	first     int64        // offset of its first record
-	last      batch.Header // its last batch
-	hasIntact bool         // otherwise only a damaged header shows the transaction
-	sources   []int        // the sources that have supplied its records
-	holes     []*Damage    // those before the producer's next batch
+	first      int64 // offset of its first batch
+	named      int64 // the same, after the batches that compaction has emptied
+	hasRecords bool
+	last       batch.Header // its last batch
+	hasIntact  bool         // otherwise only a damaged header shows the transaction
+	sources    []int        // the sources that have supplied its records
+	holes      []*Damage    // those before the producer's next batch
 
 	coordinator int32 // the coordinator epoch of the producer's previous marker
 
@@ -103,7 +105,7 @@ func newJudge(m *Merge) *judge {
 
 func (j *judge) evidence() *evidence {
 	if j.files == nil {
-		j.files = readEvidence(j.Sources)
+		j.files = readEvidence(j.Sources, j.End)
 	}
 	return j.files
 }
@@ -190,6 +192,9 @@ func (j *judge) addRecords(c *chain, h *batch.Header, first int64) *stretch {
 		c.stretches = append(c.stretches, &stretch{first: first, coordinator: j.facts(h.ProducerID).coordinator})
 	}
 	s := c.current()
+	if !s.hasRecords {
+		s.named, s.hasRecords = first, h.Count > 0
+	}
 	s.last = *h
 	return s
 }
@@ -201,6 +206,7 @@ func (j *judge) addHole(hole *Damage) {
 			continue
 		}
 		d := s.Local.DamageAt(hole.First)
+		hole.tooLargeForMarker = hole.tooLargeForMarker || (d != nil && d.tooLargeForMarker && d.Last == hole.Last)
 		if d != nil && d.Last >= hole.Last && (hole.parts == nil || j.isDescribed(d, s.Local)) {
 			hole.parts = d.parts
 			if !j.isDescribed(d, s.Local) {
@@ -238,9 +244,9 @@ func (j *judge) isDescribed(d *Damage, r *Replica) bool {
 
 // mayHoldMarker reports whether a hole may have held a transaction marker.
 func (d *Damage) mayHoldMarker() bool {
-	return !d.Restored && slices.ContainsFunc(d.parts, func(p part) bool {
-		// A batch of a marker's size is not one if both its attributes and its sequence say so.
-		plain := !p.Header.IsControl() && (p.Header.BaseSequence >= 0 || !p.Header.HasProducer())
+	return !d.Restored && !d.tooLargeForMarker && slices.ContainsFunc(d.parts, func(p part) bool {
+		// A batch of a marker's size is not one if both its attributes and its sequence say so, in a coherent header.
+		plain := p.hasKnownSpan() && !p.Header.IsControl() && (p.Header.BaseSequence >= 0 || !p.Header.HasProducer())
 		return !p.Single || (p.To-p.From == markerSize && !plain)
 	})
 }

@@ -252,6 +252,9 @@ func (p *pass) choose() (source int, best view, err error) {
 				missingEnd = min(missingEnd, v.end)
 			}
 		case !v.isEdited() || (p.KeepFirst && i == 0):
+			if p.KeepFirst && v.raw == nil {
+				v.end = min(v.end, missingEnd) // the first source may have batches in another one's gap
+			}
 			return i, v, nil
 		case p.KeepFirst && IsReplacement(&v.header):
 			missingEnd = min(missingEnd, v.end) // the other replica has discarded these offsets

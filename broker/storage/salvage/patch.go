@@ -3,12 +3,10 @@ package salvage
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"math"
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 )
 
@@ -31,29 +29,41 @@ func (r *Replica) Repair(others []Source, continues func(producer, first int64) 
 		KeepFirst: true, KeepUnproven: r.Log.KeepUnproven, Continues: continues, onlyOthers: true,
 	}
 	// A hole needs no second pass here, because its fill goes into an edit.
-	var edits []*Damage
+	var supplied []Batch
 	p := newPass(m)
 	p.visit = func(b *Batch) error {
-		if b.Source == 0 {
-			return nil
+		if b.Source > 0 {
+			supplied = append(supplied, Batch{Header: b.Header, Raw: bytes.Clone(b.Raw), Source: b.Source - 1})
 		}
-		n := len(edits) - 1
-		if n < 0 || edits[n].Source != b.Source-1 || edits[n].Last+1 != b.BaseOffset ||
-			r.DamageAt(b.BaseOffset) != r.DamageAt(edits[n].First) {
-			edits = append(edits, &Damage{First: b.BaseOffset, Restored: true, Supplied: true, Source: b.Source - 1})
-			n++
-		}
-		edits[n].Last = b.LastOffset()
-		edits[n].Fill = append(edits[n].Fill, bytes.Clone(b.Raw))
 		return nil
 	}
 	if err := p.run(); err != nil {
 		return nil, err
 	}
+	// An abort marker may have replaced a supplied batch.
+	edits := r.groupSupplied(slices.DeleteFunc(supplied, func(b Batch) bool {
+		_, replaced := slices.BinarySearchFunc(p.result.Holes, b.BaseOffset, compareFirst)
+		return replaced
+	}))
 	edits = append(edits, p.result.Holes...)
 	slices.SortFunc(edits, func(a, b *Damage) int { return cmp.Compare(a.First, b.First) })
 	edits, err := r.locate(edits)
 	return &Patch{Edits: edits, Open: p.result.Open}, err
+}
+
+// groupSupplied returns one edit for the adjacent batches that one source supplies for one damaged range.
+func (r *Replica) groupSupplied(batches []Batch) (edits []*Damage) {
+	for _, b := range batches {
+		n := len(edits) - 1
+		if n < 0 || edits[n].Source != b.Source || edits[n].Last+1 != b.BaseOffset ||
+			r.DamageAt(b.BaseOffset) != r.DamageAt(edits[n].First) {
+			edits = append(edits, &Damage{First: b.BaseOffset, Restored: true, Supplied: true, Source: b.Source})
+			n++
+		}
+		edits[n].Last = b.LastOffset()
+		edits[n].Fill = append(edits[n].Fill, b.Raw)
+	}
+	return edits
 }
 
 // locate gives each edit its place in the files, and adds the damaged ranges that no edit replaces.
@@ -95,7 +105,8 @@ func (r *Replica) locate(edits []*Damage) ([]*Damage, error) {
 		edits = append(edits, &e)
 	}
 	slices.SortStableFunc(edits, func(a, b *Damage) int {
-		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.From, b.From), cmp.Compare(a.First, b.First))
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To),
+			cmp.Compare(a.First, b.First))
 	})
 	return edits, nil
 }
@@ -154,35 +165,4 @@ func (l *Log) Copy(visit func(*Batch) error) ([]*Damage, error) {
 		return nil, err
 	}
 	return p.Edits, p.Each(l, visit)
-}
-
-// SharesBatch reports whether another replica has one of this one's batches at the same offset. That shows that both
-// belong to the same topic, even if a topic ID is lost.
-func (r *Replica) SharesBatch(other *Replica) bool {
-	for _, c := range r.Runs {
-		i := other.find(c.First)
-		if i == len(other.Runs) || other.Runs[i].First >= c.End {
-			continue
-		}
-		offset := max(c.First, other.Runs[i].First)
-		mine, myErr := r.ReadPiece(offset)
-		theirs, theirErr := other.ReadPiece(offset)
-		h, err := batch.Parse(mine.Batches)
-		if errors.Join(myErr, theirErr, err) == nil && h.Count > 0 &&
-			bytes.HasPrefix(theirs.Batches, mine.Batches[:h.Size()]) {
-			return true
-		}
-	}
-	return false
-}
-
-// SharedEnd returns the offset from which another replica differs from this one, or math.MaxInt64 if one is a prefix of
-// the other. Two replicas have the same batch at an offset if it has the same leader epoch in both (KIP-101).
-func (r *Replica) SharedEnd(other *Replica) int64 {
-	mine, theirs := r.Epochs(), other.Epochs()
-	if len(theirs) == 0 || len(mine) == 0 {
-		return 0
-	}
-	common, _ := logstate.CommonEnd(mine, math.MaxInt64, theirs, math.MaxInt64)
-	return common
 }

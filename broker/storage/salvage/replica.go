@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 )
 
@@ -33,6 +32,7 @@ const MaxPieceSize = 4 << 20
 type Run struct {
 	// The run accounts for the offsets [First, End). Compaction may have removed some or all of them.
 	First, End int64
+	Base       int64 // the base offset of its first batch, if a scan has found it
 	Path       string
 	Segment    int64
 	Pos, Size  int64
@@ -44,6 +44,7 @@ type Run struct {
 	Edited, Replacement bool
 	Unproven            bool // the run is a single batch that only Log.KeepUnproven keeps; it counts as edited
 
+	batches       int
 	transactional bool   // it has a batch of a transaction
 	restored      []byte // if not nil, the run is this batch, which is damaged in the file
 }
@@ -66,14 +67,15 @@ func (r *Replica) addBatch(b *Batch, first int64, seg Segment) {
 	n := len(r.Runs) - 1
 	if n < 0 || edited || !r.Runs[n].continuesWith(b) {
 		r.Runs = append(r.Runs, Run{
-			First: first, Path: r.Log.Path(seg), Segment: b.Segment, Pos: b.Pos, Epoch: b.LeaderEpoch, Edited: edited,
-			Replacement: replacement,
+			First: first, Base: b.BaseOffset, Path: r.Log.Path(seg), Segment: b.Segment, Pos: b.Pos,
+			Epoch: b.LeaderEpoch, Edited: edited, Replacement: replacement,
 		})
 		n++
 	}
 	run := &r.Runs[n]
 	run.End = b.LastOffset() + 1
 	run.Size += int64(b.Size())
+	run.batches++
 	run.Records += int64(b.Count)
 	run.CRCSum += uint64(b.CRC)
 	run.transactional = run.transactional || b.IsTransactional()
@@ -93,7 +95,7 @@ func (r *Replica) addDamage(d *Damage) {
 	r.Runs = append(r.Runs, Run{
 		First: d.First, End: d.Last + 1, Segment: d.Segment, Pos: d.From, Size: d.To - d.From, Epoch: h.LeaderEpoch,
 		Records: int64(h.Count), CRCSum: uint64(h.CRC), Edited: d.Unproven, Unproven: d.Unproven,
-		transactional: h.IsTransactional(), restored: d.Fill[0],
+		batches: 1, transactional: h.IsTransactional(), restored: d.Fill[0],
 	})
 }
 
@@ -152,41 +154,6 @@ func (r *Replica) KnownEnd() int64 {
 		end = max(end, r.Log.Segments[n-1].Base)
 	}
 	return end
-}
-
-// Epochs returns the leader epochs that have records in the replica. It prefers Log.Epochs, which also knows where an
-// epoch begins inside a damaged range, unless a batch contradicts that list.
-func (r *Replica) Epochs() []logstate.EpochEntry {
-	listed := r.Log.Epochs
-	agrees := len(listed) > 0
-	var derived []logstate.EpochEntry
-	previousEnd := int64(0)
-	for i, c := range r.Runs {
-		if c.Size == 0 {
-			continue
-		}
-		if agrees && c.End > listed[0].Start {
-			agrees = logstate.EpochAt(listed, c.End-1) == c.Epoch ||
-				(c.restored != nil && logstate.EpochAt(listed, c.First) == c.Epoch)
-		}
-		// An epoch that is higher than that of the next run is corrupted.
-		peak := i+1 < len(r.Runs) && r.Runs[i+1].Epoch < c.Epoch
-		if n := len(derived); n == 0 && !peak {
-			derived = append(derived, logstate.EpochEntry{Epoch: c.Epoch, Start: c.First})
-		} else if !peak && derived[n-1].Epoch < c.Epoch {
-			// The earliest possible start keeps the diverged batches of another replica out of a damaged range.
-			derived = append(derived, logstate.EpochEntry{Epoch: c.Epoch, Start: previousEnd})
-		}
-		previousEnd = c.End
-	}
-	end := r.KnownEnd()
-	if n := len(r.Damage); n > 0 {
-		end = max(end, r.Damage[n-1].Last+1)
-	}
-	if trimmed := logstate.TrimEpochs(listed, 0, end); agrees && len(trimmed) > 0 {
-		return trimmed
-	}
-	return derived
 }
 
 // ReadPiece implements PieceReader. A missing piece ends with its damaged range, so that no hole spans two segments.

@@ -117,8 +117,7 @@ func (s *scanner) restorePart(d *Damage, i int) []byte {
 		base = d.First
 	case stored.BaseOffset == d.First && p.From == d.From:
 		base = d.First
-	case (explained || wrongEpoch) && (len(d.parts) == 1 || (!s.replica.Compacted && p.To == d.To &&
-		stored.BaseOffset+span(&h) == d.Last+1)):
+	case (explained || wrongEpoch) && (len(d.parts) == 1 || (p.To == d.To && stored.BaseOffset+span(&h) == d.Last+1)):
 		base = stored.BaseOffset
 	default:
 		return nil

@@ -35,10 +35,10 @@ type Log struct {
 	End      int64
 	EndExact bool
 	OpenTxns []segment.Txn
+	// HighWatermark is an offset below which the records are known to be committed, or 0.
+	HighWatermark int64
 	// Compacted means that the cleaner may have removed offsets. The scan also concludes that from the batches.
 	Compacted bool
-	// GapsChecked means that the caller has established that no segment is missing between the listed ones.
-	GapsChecked bool
 	// Lost lists offsets that a recovery has just replaced by empty batches, without restoring their markers.
 	// Before, if it is not nil, has the files as they were before that.
 	Lost   []logstate.OffsetRange
@@ -72,6 +72,18 @@ func Open(fsys vfs.FS, dir string) (*Log, error) {
 		l.Epochs = append(l.Epochs, logstate.EpochEntry(e))
 	}
 	return l, nil
+}
+
+// Checkpointed describes the part of a partition directory of chronik that a state covers.
+func Checkpointed(fsys vfs.FS, dir string, st *logstate.State, compacted bool) Log {
+	l := Log{
+		FS: fsys, Dir: dir, Epochs: st.Epochs, End: st.End, EndExact: true, HighWatermark: st.HighWatermark,
+		OpenTxns: append([]segment.Txn{}, st.Txns...), Compacted: compacted,
+	}
+	for _, s := range st.Segments {
+		l.Segments = append(l.Segments, Segment{Base: s.Base, Size: s.Size, Exact: true})
+	}
+	return l
 }
 
 // maxSmallFile limits the size in bytes of the indexes and snapshots that are read into memory.
@@ -131,8 +143,9 @@ type Damage struct {
 	Markers                      int   // number of transaction markers in Fill that the judge has written
 	Txns                         []Txn // the transactions that the damage affects or may affect
 
-	parts []part
-	epoch int32 // leader epoch of the preceding batch, or -1
+	parts             []part
+	tooLargeForMarker bool
+	epoch             int32 // leader epoch of the preceding batch, or -1
 }
 
 // UnprovenText explains batches that Log.KeepUnproven has kept.

@@ -33,6 +33,20 @@ func (d *Damage) hasUnknownOffsets() bool {
 	return slices.ContainsFunc(d.parts, func(p part) bool { return !p.hasKnownSpan() })
 }
 
+// endsBefore reports whether the range consists of single batches whose headers do not lead up to an offset. Either the
+// last offset delta or the record count of a header may be the damaged field.
+func (d *Damage) endsBefore(offset int64) bool {
+	bySpans, byCounts := d.First, d.First
+	for _, p := range d.parts {
+		if !p.Single {
+			return false
+		}
+		bySpans += span(&p.Header)
+		byCounts += int64(p.Header.Count)
+	}
+	return min(bySpans, byCounts) < offset && max(bySpans, byCounts) != offset
+}
+
 // scanner is one pass over a log.
 type scanner struct {
 	log     *Log
@@ -48,6 +62,7 @@ type scanner struct {
 	producers map[int64]int16 // the last epoch of each transactional producer
 	sums      []segment.Sum
 	original  original
+	indexes   []int64 // base offsets of the .index files, ascending; nil until they are needed
 
 	// These describe the current segment.
 	seg        Segment
@@ -56,6 +71,7 @@ type scanner struct {
 	limit      int64 // every offset is below this one
 	intactEnd  int64 // where its last intact batch ends
 	mismatches []segment.Sum
+	ahead      lookahead
 }
 
 // Scan reads the log, and calls visit, if it is not nil, for each intact batch. Bytes that the disk cannot read count
@@ -107,7 +123,7 @@ func (s *scanner) scanSegment(seg Segment, active bool) error {
 	unreadable := openErr != nil && !errors.Is(openErr, fs.ErrNotExist)
 	s.seg, s.size = seg, min(s.size, seg.Size)
 	s.next, s.expected = seg.Base, seg.Base
-	s.doubtful, s.intactEnd = -1, 0
+	s.doubtful, s.intactEnd, s.ahead = -1, 0, lookahead{}
 	s.openReader(file)
 	for b := (&Batch{Segment: seg.Base}); b.Pos < s.size; {
 		var valid bool
@@ -125,9 +141,12 @@ func (s *scanner) scanSegment(seg Segment, active bool) error {
 			return nil
 		}
 		p := part{Part: s.reader.Skip(b.Pos)}
-		if valid && s.isLost(b) {
+		switch {
+		case valid && s.isLost(b):
 			p = part{Part: segment.Part{From: p.From, To: p.To}, filled: true}
-		} else if valid {
+		case p.ValidCRC && s.hasForeignBody(&p.Header, p.From, p.To):
+			p = part{Part: segment.Part{From: p.From, To: p.To}}
+		case valid:
 			s.checkRewind(b, &p)
 		}
 		s.addPart(p)
@@ -143,15 +162,18 @@ func (s *scanner) scanSegment(seg Segment, active bool) error {
 	if unreadable {
 		s.damage.ReadErr = openErr
 	}
-	s.closeDamageAtEnd()
+	s.closeDamageAtEnd(active)
 	return nil
 }
 
 func (s *scanner) openReader(file io.ReaderAt) {
 	o := segment.ReaderOptions{
 		Base: s.seg.Base, Legacy: !s.seg.Exact, SizeExact: s.seg.Exact && s.size == s.seg.Size,
-		Short: s.size < s.seg.Size, End: s.knownEnd(),
+		Short: s.size < s.seg.Size, End: s.knownEnd(), Limit: s.limit,
 		Index: func() []byte { return s.log.readFile(segment.Index, s.seg.Base) },
+	}
+	if !s.seg.Exact {
+		o.End = min(o.End, s.nextIndex())
 	}
 	// Compaction may remove the last batches of any segment but the active one.
 	if s.replica.Compacted && s.seg != s.log.Segments[len(s.log.Segments)-1] {
@@ -182,22 +204,32 @@ func (s *scanner) addTailGap() {
 		parts: []part{{Part: segment.Part{From: s.size, To: s.size}}},
 	}
 	switch {
-	case !s.seg.Exact && (s.indexedEnd() > s.next || s.hasOrphanIndex()):
+	case !s.seg.Exact && (s.indexedEnd() > s.next || s.nextIndex() < s.limit):
 		s.addPart(gap.parts[0])
-	case s.seg.Exact || s.log.GapsChecked:
+	case s.seg.Exact:
 		s.replica.Insert(Run{First: s.next, End: s.limit, Segment: s.seg.Base, Pos: s.size, Epoch: s.epoch})
 	default:
 		s.tailGaps = append(s.tailGaps, gap)
 	}
 }
 
-// hasOrphanIndex reports whether an index shows that a segment is missing after the current one.
-func (s *scanner) hasOrphanIndex() bool {
-	infos, _ := s.log.FS.ReadDir(s.log.Dir) // the caller has listed the directory before
-	return slices.ContainsFunc(infos, func(info fs.FileInfo) bool {
-		kind, base, ok := segment.ParseName(info.Name())
-		return ok && kind == segment.Index && base > s.seg.Base && base >= s.next && base < s.limit
-	})
+// nextIndex returns the base offset of the first index after the last intact batch, or math.MaxInt64. One below the
+// next segment shows that a segment is missing.
+func (s *scanner) nextIndex() int64 {
+	if s.indexes == nil {
+		s.indexes = []int64{}
+		infos, _ := s.log.FS.ReadDir(s.log.Dir) // the caller has listed the directory before
+		for _, info := range infos {
+			if kind, base, ok := segment.ParseName(info.Name()); ok && kind == segment.Index {
+				s.indexes = append(s.indexes, base)
+			}
+		}
+		slices.Sort(s.indexes)
+	}
+	if i, _ := slices.BinarySearch(s.indexes, max(s.next, s.seg.Base+1)); i < len(s.indexes) {
+		return s.indexes[i]
+	}
+	return math.MaxInt64
 }
 
 // knownEnd returns the offset that the current segment is known to have reached.
@@ -213,7 +245,8 @@ func (s *scanner) isIntact(b *Batch) bool {
 	if _, flipped := s.offsetBySums(b.Pos, b.BaseOffset); flipped {
 		return false
 	}
-	return s.offsetFits(b) && s.epochFits(b) && !s.isLost(b)
+	return s.offsetFits(b) && s.epochFits(b) && !s.isLost(b) &&
+		!s.hasForeignBody(&b.Header, b.Pos, b.Pos+int64(b.Size()))
 }
 
 // isLost reports whether a batch stands for offsets of Log.Lost.
@@ -262,10 +295,15 @@ func (s *scanner) addPart(p part) {
 }
 
 // closeDamageAtEnd reports the damage that reaches the end of the segment, if there is any.
-func (s *scanner) closeDamageAtEnd() {
+func (s *scanner) closeDamageAtEnd(active bool) {
 	d := s.damage
 	if d == nil {
 		return
+	}
+	// The file may have had further batches. Compaction explains the missing offsets only in a closed segment whose
+	// size a checkpoint confirms.
+	if (active || !s.seg.Exact || s.size < s.seg.Size) && d.endsBefore(s.knownEnd()) {
+		d.parts = append(d.parts, part{Part: segment.Part{From: s.size, To: s.size}})
 	}
 	if s.limit < math.MaxInt64 {
 		s.closeDamage(s.limit)
@@ -302,6 +340,9 @@ func (s *scanner) closeDamage(next int64) {
 	d := s.damage
 	s.damage = nil
 	d.Last = max(next, d.First) - 1
+	// A single offset between two batches was a single batch, and its size shows whether it was a marker.
+	d.tooLargeForMarker = d.Last == d.First && d.To < s.size && d.To-d.From > markerSize && !s.replica.Compacted &&
+		!slices.ContainsFunc(d.parts, func(p part) bool { return p.ValidCRC })
 	for _, piece := range s.restore(d) {
 		if piece.ReadErr == nil {
 			piece.ReadErr = s.reader.ReadError(piece.From, piece.To)

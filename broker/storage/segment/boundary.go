@@ -46,6 +46,9 @@ func (r *Reader) Skip(pos int64) Part {
 	p.Header, _ = batch.Parse(r.Bytes(pos, batch.HeaderSize))
 	claimed := pos + int64(stored.Size())
 	recordsEnd, records := r.walkRecords(pos)
+	if r.hasIndexedBatch(pos, recordsEnd) {
+		recordsEnd, records = 0, 0 // these records were written to the wrong place
+	}
 	next, anchor := r.nextProven(pos, max(pos+1, recordsEnd))
 	if end, ok := r.endByCRC(&p, anchor); ok {
 		p.To, p.Single, p.ValidCRC = end, true, true
@@ -82,6 +85,17 @@ func (r *Reader) walkRecords(pos int64) (end int64, count int32) {
 		}
 		at, end = next, next
 	}
+}
+
+// hasIndexedBatch reports whether a valid batch begins between two positions, and the index confirms it.
+func (r *Reader) hasIndexedBatch(after, before int64) bool {
+	i, _ := slices.BinarySearch(r.indexed, after+1)
+	for ; i < len(r.indexed) && r.indexed[i] < before; i++ {
+		if h, _ := r.Header(r.indexed[i]); h.LastOffset() == r.index[r.indexed[i]] && r.isValidBatch(r.indexed[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *Reader) isValidBatch(pos int64) bool {
@@ -150,7 +164,7 @@ func (r *Reader) NextValid(from, to int64) int64 {
 		if len(b) < batch.MinMessageSize {
 			break
 		}
-		if b[magicPos] > 2 || b[8] > MaxBatch>>24 {
+		if b[8] > MaxBatch>>24 || (b[magicPos] != 2 && !(r.o.Legacy && batch.IsMessage(b))) {
 			continue
 		}
 		// A message has too few fixed fields to rule out most positions, so its offset must fit as well.
@@ -211,7 +225,8 @@ func (r *Reader) followChain(start int64) (anchor int64, ok bool) {
 			return pos, true
 		}
 	}
-	if pos == r.size && (r.o.SizeExact || (!r.o.Short && h.LastOffset()+1 >= r.o.End)) {
+	endsAtKnownOffset := h.LastOffset()+1 >= r.o.End && (r.o.Limit == 0 || h.LastOffset() < r.o.Limit)
+	if pos == r.size && (r.o.SizeExact || (!r.o.Short && endsAtKnownOffset)) {
 		return pos, true
 	}
 	for _, at := range visited {
@@ -242,7 +257,7 @@ func (r *Reader) isCutOff(from, pos int64) bool {
 		if end, ok := r.recordAt(at); ok && end == r.size+1 {
 			return true
 		}
-		if b := r.Bytes(at, magicPos+1); b[magicPos] != 2 {
+		if b := r.Bytes(at, magicPos+1); b[magicPos] != 2 || at+batch.HeaderSize > pos {
 			continue
 		}
 		h, _ := r.Header(at)

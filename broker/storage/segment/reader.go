@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"io"
+	"maps"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/internal/vfs"
@@ -19,6 +21,7 @@ type ReaderOptions struct {
 	SizeExact bool          // a checkpoint shows that a batch ends at the given size
 	Short     bool          // the file is known to have been longer
 	End       int64         // an offset that the segment is known to have reached, or 0
+	Limit     int64         // an offset that the segment cannot have, or 0
 	Index     func() []byte // returns the .index file, which may be damaged; called at the first damage
 }
 
@@ -35,6 +38,7 @@ type Reader struct {
 	// These are set at the first damage.
 	zerosFrom int64           // where the trailing zeros of the file begin
 	index     map[int64]int64 // the offsets in .index, by position
+	indexed   []int64         // the keys of index, ascending
 	unproven  map[int64]bool  // positions from which no chain of batches leads to a trusted boundary
 }
 
@@ -134,6 +138,7 @@ func (r *Reader) prepare() {
 			r.o.Short = r.o.Short || e.Position >= r.size
 		}
 	}
+	r.indexed = slices.Sorted(maps.Keys(r.index))
 }
 
 // OnlyZerosFrom reports whether nothing but zeros follows pos.

@@ -2,8 +2,10 @@ package segment
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
+	"sort"
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -99,6 +101,9 @@ func (c *TxnCheck) ReportDifferences(end int64, report func(finding.Finding)) {
 	for _, f := range c.refuted {
 		report(f)
 	}
+	if len(c.refuted) == 0 {
+		c.reportHiding(end, report)
+	}
 	for base, missing := range c.Aborted(end) {
 		missing = slices.DeleteFunc(missing, func(a AbortedTxn) bool {
 			// An entry may begin earlier than the batches show, because retention or compaction may have removed the
@@ -117,6 +122,46 @@ func (c *TxnCheck) ReportDifferences(end int64, report func(finding.Finding)) {
 			})
 		}
 	}
+}
+
+// reportHiding reports the entries whose last stable offset is too high. A fetch stops reading the index at such an
+// entry, and so misses a later one whose transaction was already open.
+func (c *TxnCheck) reportHiding(end int64, report func(finding.Finding)) {
+	aborted := c.producers.Aborted(end) // ordered by the offset of the marker
+	// oldest[i] is the one of aborted[i:] that began first.
+	oldest := slices.Clone(aborted)
+	for i := len(oldest) - 2; i >= 0; i-- {
+		if oldest[i+1].FirstOffset < oldest[i].FirstOffset {
+			oldest[i] = oldest[i+1]
+		}
+	}
+	for _, producer := range slices.Sorted(maps.Keys(c.indexed)) {
+		for _, e := range c.indexed[producer] {
+			// The marker of a corrupted entry may be anywhere, but the entries of later segments always follow it.
+			after := min(e.LastOffset, c.segmentEnd(e.base, end)-1)
+			i := sort.Search(len(aborted), func(i int) bool { return aborted[i].LastOffset > after })
+			if i < len(aborted) && aborted[i].LastOffset == e.LastOffset {
+				i++ // the entry is only in the wrong segment
+			}
+			if i == len(aborted) || oldest[i].FirstOffset >= e.LastStableOffset {
+				continue
+			}
+			report(finding.Finding{
+				Code: finding.BadIndex, File: TxnIndex.Name(e.base), Offset: e.at, Length: AbortedTxnSize,
+				Record: "aborted transaction",
+				Evidence: fmt.Sprintf("the entry has the last stable offset %d, so consumers may treat the aborted "+
+					"transaction from offset %d as committed", e.LastStableOffset, oldest[i].FirstOffset),
+			})
+		}
+	}
+}
+
+// segmentEnd returns the offset at which a segment ends. end is that of the log.
+func (c *TxnCheck) segmentEnd(base, end int64) int64 {
+	if i, _ := slices.BinarySearch(c.bases, base+1); i < len(c.bases) {
+		return c.bases[i]
+	}
+	return end
 }
 
 // Aborted returns the entries that each segment's .txnindex must have, keyed by base offset, up to the offset end.

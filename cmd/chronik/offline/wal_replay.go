@@ -367,7 +367,7 @@ func writeDamage(r *replay.DirReport, w io.Writer) {
 	}
 	writeTransactions(w, r.Transactions)
 	if r.Salvaged {
-		fmt.Fprintf(w, "the damage is repaired in %s: consumers skip the lost offsets, and get all others\n", r.Out)
+		fmt.Fprintf(w, "the damage is repaired in %s: consumers skip the lost offsets and aborted records\n", r.Out)
 	} else if len(r.Lost)+len(r.Unreadable) > 0 {
 		fmt.Fprintf(w, "%s keeps the damage, because its node can resync from other replicas; only if none is left: "+
 			"chronik repair plan --dir %s\n", r.Out, humanize.ShellQuote(r.Out))

@@ -1,0 +1,76 @@
+package repair
+
+import (
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/test/testenv"
+)
+
+// TestStaleCommit shortens __transaction_state so that it ends in the PrepareCommit of a producer without KIP-890. The
+// coordinator must complete that transaction, and must not commit the next one.
+func TestStaleCommit(t *testing.T) {
+	for name, hasNext := range map[string]bool{"its marker is missing": false, "the next one is open": true} {
+		t.Run(name, func(t *testing.T) {
+			n := startNode(t, vfs.NewMem(1))
+			n.create("orders", 1)
+			must(t, n.b.EnsureTransactionTopic(t.Context()))
+			orders := n.log("orders", 0)
+			prepared := time.Now().UnixMilli()
+			stateLog := n.writeTxnStates(prepared, txn.PrepareCommit, txn.CompleteCommit, txn.Ongoing)
+			n.appendRaw(orders, transactionalBatch(t, 0))
+			if hasNext {
+				n.appendRaw(orders, batch.Marker{Commit: true}.Encode(prepared, staleProducer, 0))
+				n.appendRaw(orders, transactionalBatch(t, 1))
+			}
+			n.stop()
+			first, err := batch.Parse(readAll(t, n.fs, stateLog))
+			must(t, err)
+			must(t, truncate(n.fs, stateLog, int64(first.Size())))
+
+			plan, n := repairAndStart(t, n.fs, PlanRepair)
+			l := n.log("orders", 0)
+			testenv.Eventually(t, "the last marker", func() bool { return l.LastStable() == l.HighWatermark() })
+			aborted, err := l.Aborted(0, l.HighWatermark())
+			must(t, err)
+			if !hasNext && len(aborted)+len(plan.Transactions) > 0 {
+				t.Errorf("the committed transaction is aborted: %v, %+v", aborted, plan.Transactions)
+			}
+			if hasNext && (len(aborted) != 1 || aborted[0].FirstOffset != 2 || len(plan.Transactions) != 1) {
+				t.Errorf("aborted are %v, and the plan lists %+v; want the transaction at offset 2", aborted,
+					plan.Transactions)
+			}
+		})
+	}
+}
+
+const staleProducer = 7
+
+// writeTxnStates appends states of one transactional ID, unknown to the running coordinator, and returns their file.
+func (n *node) writeTxnStates(timestamp int64, states ...txn.State) string {
+	x := txn.New("billing")
+	x.Producer, x.Partitions = txn.Producer{ID: staleProducer}, []txn.Partition{{Topic: "orders"}}
+	x.Timeout, x.Start, x.LastUpdate = 60_000, timestamp, timestamp
+	for _, x.State = range states {
+		key, value := x.Encode()
+		b := batch.NewBuilder(batch.None)
+		b.Append(timestamp, key, value, nil)
+		n.append(n.log(metadata.TransactionTopic, 0), b)
+	}
+	return root + "/topics/" + logstate.DirName(metadata.TransactionTopic, 0) + "/" + segment.Log.Name(0)
+}
+
+func transactionalBatch(t *testing.T, sequence int32) []byte {
+	b := batch.NewBuilder(batch.None)
+	b.SetFlags(batch.FlagTransactional)
+	b.Append(time.Now().UnixMilli(), nil, []byte("value"), nil)
+	raw, err := b.Bytes(0, 0, staleProducer, 0, sequence)
+	must(t, err)
+	return raw
+}
