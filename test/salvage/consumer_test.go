@@ -67,6 +67,20 @@ func (l *servedLog) addBatches(base int64, data []byte) (rest []byte) {
 	}
 }
 
+// String lists the batches and the aborted transactions.
+func (l *servedLog) String() string {
+	text := "result\n"
+	for _, b := range l.batches {
+		text += fmt.Sprintf("  result: offsets %d to %d, %d records, producer %d/%d", b.BaseOffset, b.LastOffset(),
+			b.Count, b.ProducerID, b.ProducerEpoch)
+		if m, ok := batch.ParseMarker(b.raw); ok {
+			text += fmt.Sprintf(", commit: %t", m.Commit)
+		}
+		text += "\n"
+	}
+	return fmt.Sprintf("%s  aborted: %v", text, l.aborted)
+}
+
 func (l *servedLog) end() int64 {
 	if len(l.batches) == 0 {
 		return 0

@@ -57,14 +57,17 @@ func (s *scenario) addFault() {
 		return
 	}
 	s.indexDamaged = s.indexDamaged || path.Ext(f.name) == ".index"
-	s.faults = append(s.faults, fmt.Sprintf("replica %d, %s: %s", r.number, f.name, what))
+	s.faults = append(s.faults, fileFault(fmt.Sprintf("replica %d, %s: %s", r.number, f.name, what), f, before))
 }
 
 func (s *scenario) loseCheckpoints(r *replica) {
 	if r.lostCheckpoints = pick(s.rng, 1, 2, 2); !s.isTraceable(r) {
 		r.lostCheckpoints = 1
 	}
-	s.faults = append(s.faults, fmt.Sprintf("replica 0: %d copies of chronik's checkpoint zeroed", r.lostCheckpoints))
+	n := r.lostCheckpoints
+	s.faults = append(s.faults, fault{
+		fmt.Sprintf("replica 0: %d copies of chronik's checkpoint zeroed", n), func() { r.lostCheckpoints = n },
+	})
 }
 
 // overwrite replaces bytes at a position, as far as the file reaches.
@@ -119,16 +122,22 @@ func (s *scenario) damageBatch(g *logSegment) string {
 
 // nestedEnd returns the position in a batch after the last batch that is readable in its values, or 0.
 func nestedEnd(e *entry) int {
+	_, end := lastNested(e)
+	return end
+}
+
+// lastNested returns the last batch that is readable in the values of a batch, and the position after it.
+func lastNested(e *entry) (nested batch.Header, end int) {
 	const magicPosition = 16
 	for pos := len(e.raw) - batch.HeaderSize; pos >= batch.HeaderSize; pos-- {
 		if e.raw[pos+magicPosition] != 2 {
 			continue
 		}
 		if h, err := batch.Parse(e.raw[pos:]); err == nil && h.Size() <= len(e.raw)-pos {
-			return pos + h.Size()
+			return h, pos + h.Size()
 		}
 	}
-	return 0
+	return nested, 0
 }
 
 // damageFile applies a fault that knows nothing of the file's format.
@@ -188,12 +197,21 @@ func (s *scenario) isTraceable(r *replica) bool {
 	if f := r.file(logStarts); !bytes.Equal(f.data, f.original) && len(f.data) == len(f.original) && f.data[0] == '0' {
 		return false
 	}
+	// So does a later start of the first epoch, if the broker has had no time to checkpoint the log start.
+	if f := r.file(segment.EpochFileName); !r.cleanShutdown {
+		if epochs, _ := segment.DecodeEpochs(f.data); len(epochs) > 0 && epochs[0].Start > r.state.Epochs[0].Start {
+			return false
+		}
+	}
 	for i, g := range r.segments {
 		limit := r.end
 		if i+1 < len(r.segments) {
 			limit = r.segments[i+1].base
 		}
 		if s.config.Compact && g.looksCompacted(r, limit) {
+			return false
+		}
+		if g.endsInPerfectForgery() {
 			return false
 		}
 		if epochsDamaged && s.hasDivergedReplica() && g.hasPlausibleWrongEpoch() {
@@ -221,6 +239,19 @@ func (g *logSegment) looksCompacted(r *replica, limit int64) bool {
 		}
 	}
 	return false
+}
+
+// endsInPerfectForgery reports whether the last batch has lost its start, and is truncated right after a nested batch
+// that ends at the same offset. A single fault before an intact last batch leaves the same file.
+func (g *logSegment) endsInPerfectForgery() bool {
+	if len(g.entries) == 0 {
+		return false
+	}
+	e := g.entries[len(g.entries)-1]
+	pos := len(g.log.original) - len(e.raw)
+	nested, end := lastNested(e)
+	return end > 0 && len(g.log.data) == pos+end && nested.LastOffset() == e.LastOffset() &&
+		!g.log.isIntact(pos, batch.HeaderSize)
 }
 
 func (g *logSegment) hasPlausibleWrongEpoch() bool {

@@ -3,6 +3,7 @@
 package salvage
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -24,7 +25,7 @@ var (
 	withEIO    = flag.Bool("salvage.eio", true, "include sectors and files that return EIO")
 	forged     = flag.Bool("salvage.forged", false, "let nested batches end at the same byte as the outer batch")
 	shown      = flag.Int("salvage.show", 2, "the number of failures to print for each path and kind")
-	dump       = flag.Bool("salvage.dump", false, "list all batches of the replicas with each failure")
+	dump       = flag.Bool("salvage.dump", false, "list all batches of the replicas and of the result with each failure")
 )
 
 const shortRun = 100
@@ -35,7 +36,24 @@ func TestRecoveryPaths(t *testing.T) {
 	if count == 0 {
 		count = shortRun
 	}
-	runSeeds(t, selectPaths(t), *firstSeed, count, *faultCount)
+	list := make([]uint64, count)
+	for i := range list {
+		list[i] = *firstSeed + uint64(i)
+	}
+	runSeeds(t, selectPaths(t), list, *faultCount)
+}
+
+// TestRareSeeds runs the seeds whose combinations of faults a short run is unlikely to meet.
+func TestRareSeeds(t *testing.T) {
+	runSeeds(t, selectPaths(t), rareSeeds, -1)
+}
+
+var rareSeeds = []uint64{
+	159, 216, 250, 292, 340, 100003, 100032, 100058, 100070, 100079, 100160, 100207, 100328, 100335, 100417, 100811,
+	100883, 100901, 101256, 101270, 101328, 101434, 101463, 101495, 101694, 101843, 200290, 200459, 200658, 201199,
+	302420, 302634, 303366, 303797, 303906, 402024, 402305, 403798, 404035, 404529, 404682, 407239, 408219, 7000135,
+	7000145, 7000284, 7000405, 7000519, 7000549, 7000639, 7000703, 7000820, 7000862, 7000900, 7000943, 7001218, 7001224,
+	7001248, 7001268, 7001296, 7001349, 7001401, 7001417, 7001475, 7001483, 7001502, 7001647, 7001822,
 }
 
 func selectPaths(t *testing.T) (paths []recoveryPath) {
@@ -68,7 +86,7 @@ func (f *figures) String() string {
 }
 
 // runSeeds runs scenarios on all cores, and returns the figures by path.
-func runSeeds(t *testing.T, paths []recoveryPath, first uint64, count, faults int) map[string]*figures {
+func runSeeds(t *testing.T, paths []recoveryPath, seeds []uint64, faults int) map[string]*figures {
 	// The tools allocate large buffers and the live heap is small, so the default pace collects almost constantly.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
@@ -81,12 +99,12 @@ func runSeeds(t *testing.T, paths []recoveryPath, first uint64, count, faults in
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
-			for n := started.Add(1); n <= uint64(count); n = started.Add(1) {
-				s := newScenario(first+n-1, faults)
+			for n := started.Add(1); n <= uint64(len(seeds)); n = started.Add(1) {
+				s := newScenario(seeds[n-1], faults)
 				verdicts := s.runPaths(paths)
 				mu.Lock()
 				for name, v := range verdicts {
-					totals[name].add(t, s, name, v)
+					totals[name].add(t, s, paths, name, v)
 				}
 				mu.Unlock()
 			}
@@ -106,7 +124,7 @@ func runSeeds(t *testing.T, paths []recoveryPath, first uint64, count, faults in
 	return totals
 }
 
-func (f *figures) add(t *testing.T, s *scenario, path string, v *verdict) {
+func (f *figures) add(t *testing.T, s *scenario, paths []recoveryPath, path string, v *verdict) {
 	f.runs++
 	f.lost += v.lost
 	f.intact += v.intact
@@ -118,10 +136,13 @@ func (f *figures) add(t *testing.T, s *scenario, path string, v *verdict) {
 		if f.failed[kind] = append(f.failed[kind], s.seed); len(f.failed[kind]) > *shown {
 			continue
 		}
+		all := s.faults
+		text = cmp.Or(s.shrink(paths, path, failure(kind)), text)
 		t.Errorf("seed %d, path %s, %s: %s\n%s", s.seed, path, failureNames[kind], text, s)
 		if *dump {
-			t.Log(s.describeBatches())
+			t.Log(s.describeBatches(), s.runPaths(paths)[path].result)
 		}
+		s.setFaults(all)
 	}
 }
 

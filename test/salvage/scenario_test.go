@@ -19,7 +19,7 @@ type scenario struct {
 	written  []*entry         // the history of the first replica, before compaction
 	byOffset map[int64]*entry // of written, for each of their offsets
 	replicas []*replica       // the first one has the entire history, and is the one that the tools repair
-	faults   []string
+	faults   []fault
 	// indexDamaged means that a fault has hit an offset index.
 	indexDamaged bool
 }
@@ -266,7 +266,10 @@ func (s *scenario) String() string {
 		fmt.Fprintf(&b, "\nreplica %d: %s, offsets [%d, %d), shared below %d, segments %v, clean shutdown: %t",
 			r.number, r.kind, r.start, r.end, r.commonEnd, bases, r.cleanShutdown)
 	}
-	return b.String() + "\n" + strings.Join(s.faults, "\n")
+	for _, f := range s.faults {
+		b.WriteString("\n" + f.text)
+	}
+	return b.String()
 }
 
 // describeBatches lists every batch of every replica.

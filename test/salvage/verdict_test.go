@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/segment"
 )
 
 // failure is a kind of wrong result.
@@ -32,11 +33,12 @@ var failureNames = [failureKinds]string{
 // verdict compares the result of one path with what was written.
 type verdict struct {
 	failures [failureKinds]string // the first of each kind, or ""
-	judged   bool                 // there was a readable result
-	stated   []int64              // offsets of the committed records in the stated ranges
-	lost     int                  // records that are missing or invisible
-	intact   int                  // batches of which an input has an intact copy
-	dropped  int                  // those of them that the result lacks
+	result   *servedLog
+	judged   bool    // there was a readable result
+	stated   []int64 // offsets of the committed records in the stated ranges
+	lost     int     // records that are missing or invisible
+	intact   int     // batches of which an input has an intact copy
+	dropped  int     // those of them that the result lacks
 }
 
 func (v *verdict) fail(kind failure, format string, args ...any) {
@@ -47,7 +49,7 @@ func (v *verdict) fail(kind failure, format string, args ...any) {
 
 // judge checks a result.
 func (s *scenario) judge(r *result) *verdict {
-	v := &verdict{}
+	v := &verdict{result: r.log}
 	if r.mismatch != nil {
 		v.fail(differs, "%v", r.mismatch)
 	}
@@ -166,6 +168,12 @@ func (s *scenario) judgeCost(v *verdict, r *result, served map[int64]consumedRec
 func (s *scenario) sameInputs() [][2]string {
 	pairs := [][2]string{{"replay", "repair"}}
 	if len(s.replicas) > 1 {
+		// Only the import reads the metadata log, which can stand in for a topic ID or for the leader epochs.
+		if slices.ContainsFunc(s.replicas, func(r *replica) bool {
+			return r.file(segment.MetaFileName).isDamaged() || r.file(segment.EpochFileName).isDamaged()
+		}) {
+			return pairs
+		}
 		return append(pairs, [2]string{"import", "kafka-from"})
 	}
 	if s.replicas[0].lostCheckpoints < 2 {
