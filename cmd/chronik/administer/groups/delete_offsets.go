@@ -19,6 +19,9 @@ import (
 	"chronik.dev/chronik/internal/humanize"
 )
 
+// undoClause ends the warning before committed offsets are deleted.
+const undoClause = "; this can be undone only in a chronik cluster whose chronik.undelete.ms is not 0"
+
 type deleteOffsetsOptions struct {
 	session.ClientOptions
 	topics      []string
@@ -70,7 +73,7 @@ func (o *deleteOffsetsOptions) run(a *output.App, s *session.Session, group stri
 	if !o.dryRun {
 		consequence := fmt.Sprintf("this discards %s of group %s for %s",
 			output.Pluralize(len(selected), "committed offset"), group, strings.Join(topics, ", "))
-		if err := a.Confirm(o.yes, consequence, group); err != nil {
+		if err := a.ConfirmAsWorded(o.yes, consequence+undoClause, group); err != nil {
 			return err
 		}
 		s.RenewTimeout()

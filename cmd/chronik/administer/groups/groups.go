@@ -188,8 +188,8 @@ pass --yes.`,
 				infos = append(infos, info)
 			}
 			for _, g := range infos {
-				if err := a.Confirm(o.yes, fmt.Sprintf("deleting group %s discards its %s", g.Group,
-					describeOffsets(g)), g.Group); err != nil {
+				if err := a.ConfirmAsWorded(o.yes, fmt.Sprintf("deleting group %s discards its %s", g.Group,
+					describeOffsets(g))+undoClause, g.Group); err != nil {
 					return err
 				}
 			}
