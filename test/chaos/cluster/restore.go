@@ -83,13 +83,17 @@ type restoreTarget struct {
 	newest bool
 }
 
-// checkRestores verifies the archive, and restores random points of it. The nodes must be stopped.
-func (p *program) checkRestores(ctx context.Context) error {
+func (p *program) openArchive(ctx context.Context) (*archive.Archive, error) {
 	s, err := store.Open(p.options.archiveDir(), store.Options{})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	a, err := archive.Open(ctx, s)
+	return archive.Open(ctx, s)
+}
+
+// checkRestores verifies the archive, and restores random points of it. The nodes must be stopped.
+func (p *program) checkRestores(ctx context.Context) error {
+	a, err := p.openArchive(ctx)
 	if err != nil {
 		return err
 	}

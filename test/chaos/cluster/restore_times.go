@@ -28,9 +28,14 @@ const (
 // checkRestoresByTime restores random times of the timeline. The nodes must be stopped.
 func (p *program) checkRestoresByTime(ctx context.Context) error {
 	t, rng := p.timeline, rand.New(rand.NewPCG(p.options.seed, 2))
-	first := t.began.Add(restoreTolerance)
+	a, err := p.openArchive(ctx)
+	if err != nil {
+		return err
+	}
+	// A restore rejects a time before the first point, which an early fault can delay.
+	first := slices.MaxFunc([]time.Time{t.began.Add(restoreTolerance), a.Summary().Oldest.Time}, time.Time.Compare)
 	if !first.Before(t.ended) {
-		return fmt.Errorf("the rounds took less than %v; --restore-times needs more of them", restoreTolerance)
+		return fmt.Errorf("the rounds ended before %v; --restore-times needs more of them", first)
 	}
 	var whole, partial, inGap, records int
 	for range p.options.restoreTimes {
