@@ -245,7 +245,8 @@ func (ds *dirScanner) scan(l *salvage.Log, known logstate.State, cfg logstate.Co
 				expected++
 			}
 		}
-		s.Exact = s.Size == expected && cfg.Compact
+		s.Exact = s.Size == expected && cfg.Compact &&
+			(i+1 == len(l.Segments) || !ds.hasOrphanIndex(s.Base, l.Segments[i+1].Base))
 		s.Size = max(s.Size, expected)
 	}
 	last := l.Segments[len(l.Segments)-1].Base
@@ -294,6 +295,18 @@ func (ds *dirScanner) scan(l *salvage.Log, known logstate.State, cfg logstate.Co
 			logstate.SegmentState{Base: s.Base, Size: size, Index: cfg.IndexConfig()})
 	}
 	return nil
+}
+
+// hasOrphanIndex reports whether chronik.sums and an index have remained of a segment between two base offsets.
+func (ds *dirScanner) hasOrphanIndex(after, before int64) bool {
+	for base := range ds.coveredBytes {
+		if after < base && base < before {
+			if _, err := ds.fs.Stat(filepath.Join(ds.dir, segment.Index.Name(base))); err == nil {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // isReplaced reports whether the cleaner has merged a segment into an earlier one, and was interrupted before it could

@@ -56,6 +56,17 @@ func (j *judge) placeAssumed(c *chain, r *Result) {
 	}
 }
 
+// placeOptional gives a marker to the stretches that a later abort marker would cover, if there is room. That marker
+// alone is not enough for long: a producer snapshot after the hole may know its transaction by a later first offset,
+// and a .txnindex that is derived from that snapshot would then not list the stretch.
+func (j *judge) placeOptional(c *chain) {
+	for _, s := range c.stretches {
+		if s.assumed && s.outcome == Aborted && !s.ends {
+			j.place(s, map[int64]bool{})
+		}
+	}
+}
+
 // fill sets Txns, Fill and Markers of each hole.
 func (j *judge) fill(chains []*chain, holes []*Damage) error {
 	markers := map[*stretch]int64{}

@@ -269,6 +269,9 @@ func (j *judge) finish(r *Result) error {
 	for _, c := range chains {
 		j.placeAssumed(c, r)
 	}
+	for _, c := range chains {
+		j.placeOptional(c)
+	}
 	slices.SortStableFunc(r.Holes, func(a, b *Damage) int { return cmp.Compare(a.First, b.First) })
 	for _, c := range open {
 		if first, ok := c.firstUndecided(); ok {

@@ -266,7 +266,8 @@ func (r *Reader) isCutOff(from, pos int64) bool {
 		}
 		// A batch with a damaged length ends where its CRC matches. A misplaced one has other offsets.
 		_, complete := r.endByCRC(&Part{From: at, Header: h}, pos)
-		if !complete && h.BaseOffset <= inner.LastOffset() && inner.BaseOffset <= h.LastOffset()+1 {
+		overlaps := h.BaseOffset <= inner.LastOffset() && inner.BaseOffset <= h.LastOffset()+1
+		if !complete && (overlaps || h.LastOffset()+1 == r.o.End) {
 			return true
 		}
 	}
