@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/batch"
@@ -202,7 +203,8 @@ func (d *Draft) reindexKafkaLog(k *kafkaDir, l *closedLog) error {
 // committed one.
 func (d *Draft) rebuildKafkaTxnIndexes(l *closedLog, txns *segment.TxnCheck, end int64) error {
 	// A rebuilt file may lose an entry that belongs to another segment, so one wrong entry has all files rebuilt.
-	wrong := !l.isLossless()
+	// So has a range from another replica, whose cleaner may have removed an abort marker that is still listed here.
+	wrong := !l.isLossless() || slices.ContainsFunc(l.damage, func(g *salvage.Damage) bool { return g.Supplied })
 	txns.ReportDifferences(end, func(finding.Finding) { wrong = true })
 	stored := map[int64][]byte{}
 	for _, s := range l.Segments {

@@ -47,8 +47,9 @@ func planLog(name partitionName, replicas []*replica, floor int64) (*logPlan, er
 	}
 	p.end = max(p.start, newest.end)
 	for _, r := range p.replicas {
-		// A replica that has lost its last batches and their epochs may have had the newest history.
-		if p.limits[r] == math.MaxInt64 || r.scanned.HasUnknownEpochs() {
+		// If either replica has lost its last batches and their epochs, this one may have had the newest history.
+		if p.limits[r] == math.MaxInt64 || r.scanned.HasUnknownEpochs() ||
+			(newest.scanned.HasUnknownEpochs() && (r.inSync || p.limits[r] >= newest.end)) {
 			p.end = max(p.end, r.durableEnd())
 		}
 	}

@@ -106,6 +106,9 @@ func (s *scanner) offsetFits(b *Batch) bool {
 	if exact && votes[s.expected] > votes[b.BaseOffset] && (!s.replica.Compacted || votes[s.expected] > 1) {
 		return false // the log has no gap here, and the batch belongs at the expected offset
 	}
+	if !exact && b.BaseOffset == s.next && votes[b.BaseOffset] == 0 {
+		return false // the damage before the batch would have had no offset
+	}
 	if s.replica.Compacted {
 		return s.fitsBeforeWitnesses(b, bases)
 	}

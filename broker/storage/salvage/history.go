@@ -47,7 +47,14 @@ func (r *Replica) history() (epochs []logstate.EpochEntry, knownTo int64) {
 			return epochs, knownTo
 		case epochs[n-1].Epoch < c.Epoch:
 			// The earliest possible start keeps the diverged batches of another replica out of a damaged range.
-			epochs = append(epochs, logstate.EpochEntry{Epoch: c.Epoch, Start: knownTo})
+			start := knownTo
+			for _, e := range r.Log.Epochs {
+				// Either the list or a batch is corrupted, so both count.
+				if e.Epoch == c.Epoch && e.Start > epochs[n-1].Start {
+					start = min(start, e.Start)
+				}
+			}
+			epochs = append(epochs, logstate.EpochEntry{Epoch: c.Epoch, Start: start})
 		}
 		knownTo = c.End
 	}

@@ -57,6 +57,7 @@ type stretch struct {
 	last       batch.Header // its last batch
 	hasIntact  bool         // otherwise only a damaged header shows the transaction
 	sources    []int        // the sources that have supplied its records
+	lastSource int          // the source of its last batch
 	holes      []*Damage    // those before the producer's next batch
 
 	coordinator int32 // the coordinator epoch of the producer's previous marker
@@ -149,7 +150,7 @@ func (j *judge) addBatch(b *Batch) {
 	if !b.IsControl() {
 		j.evidence().compare(&b.Header, false, false)
 		s := j.addRecords(c, &b.Header, b.BaseOffset)
-		s.hasIntact = true
+		s.hasIntact, s.lastSource = true, b.Source
 		// The cleaner keeps the last batch of a producer without its records, and may then remove the marker.
 		if b.Count > 0 && !slices.Contains(s.sources, b.Source) {
 			s.sources = append(s.sources, b.Source)
@@ -200,9 +201,12 @@ func (j *judge) addRecords(c *chain, h *batch.Header, first int64) *stretch {
 }
 
 func (j *judge) addHole(hole *Damage) {
+	for _, c := range j.open {
+		hole.openIn = append(hole.openIn, c.current().sources...)
+	}
 	// The damaged bytes of a replica may show what the hole held.
-	for _, s := range j.Sources {
-		if s.Local == nil || s.End <= hole.Last {
+	for i, s := range j.Sources {
+		if s.Local == nil || s.End <= hole.Last || (j.Compacted && hole.isOpenElsewhere(i)) {
 			continue
 		}
 		d := s.Local.DamageAt(hole.First)
@@ -228,6 +232,12 @@ func (j *judge) addHole(hole *Damage) {
 		last := c.current()
 		last.holes = append(last.holes, hole)
 	}
+}
+
+// isOpenElsewhere reports whether a transaction that is open at a hole has records from another source. The cleaner of
+// the given source may have removed its marker, so that source's bytes prove nothing about it.
+func (d *Damage) isOpenElsewhere(source int) bool {
+	return slices.ContainsFunc(d.openIn, func(other int) bool { return other != source })
 }
 
 // isDescribed reports whether each batch of a damaged range is known.

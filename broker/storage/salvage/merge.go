@@ -298,16 +298,22 @@ func (p *pass) checkGap(gap view) (int, view, error) {
 		}
 	}
 	for _, t := range p.judge.openChains() {
-		if !p.judge.isOpenElsewhere(t.producer, p.source) {
+		// A transaction of which compaction has left only an empty batch needs no marker, but must not lose one.
+		s := t.current()
+		onlyEmpty := s.hasIntact && len(s.sources) == 0 && s.lastSource != p.source
+		if !onlyEmpty && !p.judge.isOpenElsewhere(t.producer, p.source) {
 			continue
 		}
-		source := t.current().sources[0]
+		source := s.lastSource
+		if !onlyEmpty {
+			source = s.sources[0]
+		}
 		v, err := p.cursors[source].at(p.next, false)
 		if err != nil || (v.raw != nil && v.header.IsControl()) {
 			return source, v, err
 		}
 		gap.end = min(gap.end, v.end)
-		gap.missing = gap.missing || v.missing
+		gap.missing = gap.missing || (v.missing && !onlyEmpty)
 	}
 	return p.source, gap, nil
 }
@@ -405,8 +411,8 @@ func (d *Damage) eachFill(visit func(*Batch) error) error {
 // heldNoBatch reports whether compaction had removed all offsets of a hole. That is so if other sources have supplied
 // as many bytes for a damaged range around it as that range has.
 func (p *pass) heldNoBatch(hole *Damage) bool {
-	for _, s := range p.Sources {
-		if s.Local == nil || s.End <= hole.Last {
+	for i, s := range p.Sources {
+		if s.Local == nil || s.End <= hole.Last || hole.isOpenElsewhere(i) {
 			continue
 		}
 		d := s.Local.DamageAt(hole.First)

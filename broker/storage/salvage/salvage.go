@@ -145,6 +145,7 @@ type Damage struct {
 
 	parts             []part
 	tooLargeForMarker bool
+	openIn            []int // of a hole: the sources of the records of the transactions that are open there
 	epoch             int32 // leader epoch of the preceding batch, or -1
 }
 
