@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/rebuild"
@@ -30,6 +31,30 @@ type adoption struct {
 	o      recovery.Options
 	topics string // path of topics/
 	dryRun bool   // do not modify any file
+}
+
+// quarantineOtherTopics moves away the directories that have the name of a checkpointed partition, but belong to
+// another topic. The partition then counts as missing.
+func (d *Draft) quarantineOtherTopics() error {
+	checkpoint, _, err := logstate.LoadCheckpoint(d.FS, d.Dir, d.DirID)
+	if err != nil {
+		return nil // the recovery rebuilds the checkpoint, and compares the topic IDs itself
+	}
+	for _, st := range checkpoint.Partitions {
+		name := filepath.Join(datadir.TopicsDir, st.Dir)
+		if st.End == 0 || !logdir.IsOfOtherTopic(d.FS, d.Path(name), st.ID) {
+			continue
+		}
+		if _, exists := d.membership().TopicName(st.ID); !exists {
+			continue // the topic was deleted and created again after the checkpoint
+		}
+		to, err := datadir.Quarantine(d.FS, d.Dir, name, "the directory belongs to another topic", d.Now)
+		if err != nil {
+			return err
+		}
+		d.AddSummary("%s belongs to another topic, and is moved to %s", name, to)
+	}
+	return nil
 }
 
 // adoptUnlisted derives the state of the partitions that are in the metadata but that neither the checkpoint lists nor

@@ -67,6 +67,9 @@ func (d *Draft) repairNode() error {
 	if err := RepairRaftState(d); err != nil {
 		return err
 	}
+	if err := d.quarantineOtherTopics(); err != nil {
+		return err
+	}
 	report, err := recovery.Check(recovery.CheckOptions{FS: d.FS, Dir: d.Dir, DirID: d.DirID})
 	switch {
 	case errors.Is(err, recovery.ErrNoCheckpoint) && lostReason == "":

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/humanize"
@@ -61,6 +62,10 @@ type reindexer struct {
 }
 
 func (r *reindexer) run() error {
+	if logdir.IsOfOtherTopic(r.d.FS, r.dir, r.st.ID) {
+		r.skipDamaged("%s is skipped, because the directory belongs to another topic", r.st.Dir)
+		return nil
+	}
 	bases := make([]int64, len(r.st.Segments))
 	for i, s := range r.st.Segments {
 		bases[i] = s.Base

@@ -121,8 +121,9 @@ var causes = []cause{
 	{
 		code:    "other-directory",
 		matches: corruptWith(finding.Foreign),
-		diagnosis: "The directory contains files of a different data directory (%s). Restore the original files if " +
-			"you have them. Otherwise a repair plan continues with the files that belong to this directory.",
+		diagnosis: "The directory contains files of a different data directory or topic (%s). Restore the original " +
+			"files if you have them. Otherwise a repair plan continues with the files that belong to this " +
+			"directory.",
 		next: repairPlan,
 	},
 	{
@@ -229,7 +230,7 @@ var causes = []cause{
 	{
 		code:      "journal-damaged",
 		matches:   func(f *finding.Finding) bool { return isCorrupt(f) && inDir(f, datadir.WALDir) },
-		diagnosis: "The WAL is damaged in a part that had been fsynced (%s).",
+		diagnosis: "The WAL is damaged in a part that had been fsynced (%s). Only a repair plan states the whole loss.",
 		next:      repairPlan,
 	},
 	{

@@ -107,6 +107,9 @@ func (v *verifier) verifySmallFile(p *partitionCheck, kind segment.Kind, base in
 			err = &segment.Error{
 				Code: finding.OtherTopicID, Detail: "the topic ID differs from the one in the checkpoint",
 			}
+			if logdir.IsOfOtherTopic(v.t.fs, p.dir, p.state.ID) {
+				err = &segment.Error{Code: finding.Foreign, Detail: "the directory belongs to another topic"}
+			}
 		}
 	case segment.Snapshot:
 		_, err = segment.DecodeSnapshot(text)

@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/salvage"
@@ -234,6 +235,13 @@ func (s *source) logBytes() (n int64) {
 func (s *source) readFiles(
 	p *sourcePartition, from int64, fn func(h *batch.Header, raw []byte) error, lost func(Loss),
 ) error {
+	if logdir.IsOfOtherTopic(s.fs, p.dir, p.ID) {
+		lost(Loss{
+			Topic: p.Topic, Partition: p.Identity.Partition, First: p.LogStart, Last: p.Files.End - 1,
+			Verdict: string(finding.Corrupt), Detail: "the directory belongs to another topic",
+		})
+		return nil
+	}
 	l := salvage.Checkpointed(s.fs, p.dir, &p.Files, p.compacted)
 	for len(l.Segments) > 1 && l.Segments[1].Base <= from {
 		l.Segments = l.Segments[1:]

@@ -67,6 +67,19 @@ func ReadTopicID(fsys vfs.FS, dir string) ([16]byte, error) {
 	return segment.DecodeMetadata(b)
 }
 
+// IsOfOtherTopic reports whether a partition directory as a whole belongs to another topic than id. A corrupted or
+// replaced partition.metadata is not enough: chronik.sums must confirm that file.
+func IsOfOtherTopic(fsys vfs.FS, dir string, id [16]byte) bool {
+	other, err := ReadTopicID(fsys, dir)
+	if err != nil || other == id {
+		return false
+	}
+	sums := NewSums(fsys, dir)
+	size := int64(len(segment.EncodeMetadata(other)))
+	same, covered, err := sums.Verify(segment.MetaFile, 0, size)
+	return err == nil && same && covered == size
+}
+
 // EncodeEpochs returns the content of leader-epoch-checkpoint.
 func EncodeEpochs(epochs []logstate.EpochEntry) []byte {
 	out := make([]segment.EpochStart, len(epochs))

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/wal"
@@ -46,6 +47,9 @@ func ReadRemains(env *Env, st logstate.State, cfg logstate.Config, maxEpoch int3
 // describeFiles lists the segments of a partition. They may be ahead of its checkpointed state st, or behind it.
 func describeFiles(fsys vfs.FS, dir string, st logstate.State, cfg logstate.Config) (*salvage.Log, error) {
 	l, err := salvage.Open(fsys, dir)
+	if logdir.IsOfOtherTopic(fsys, dir, st.ID) {
+		return &salvage.Log{FS: fsys, Dir: dir, Before: vfs.NewMem(0)}, nil // none of its files is evidence
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		l = &salvage.Log{FS: fsys, Dir: dir}
 	} else if err != nil {

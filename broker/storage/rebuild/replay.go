@@ -107,6 +107,9 @@ func NewReplay(env *Env, st logstate.State, opened wal.LSN, cfg logstate.Config,
 	if len(r.st.Segments) == 0 {
 		return nil, r.damageError(finding.FilesShort, r.dir, 0, "the checkpoint lists no segment")
 	}
+	if opened == 0 && st.End > 0 && logdir.IsOfOtherTopic(env.FS, r.dir, st.ID) {
+		return nil, r.damageError(finding.Foreign, r.dir, 0, "the directory belongs to another topic")
+	}
 	if err := r.applyMerges(); err != nil {
 		return nil, err
 	}
