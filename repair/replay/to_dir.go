@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -127,7 +128,7 @@ func ToDir(o DirOptions) (*DirReport, error) {
 	}
 	r := &dirReplay{o: o, disk: newFailingDisk(o.FS, o.Dir), sources: map[*sourcePartition]*digest{}}
 	err := r.replay()
-	if r.mayFollowFromFailedRead(err) {
+	if r.mayFollowFromFailedRead(err) || (o.SkipDamaged && isLostState(err)) {
 		if !o.SkipDamaged {
 			err = r.checkIntact()
 		} else if err = r.removeOut(); err == nil {
@@ -167,6 +168,12 @@ func (r *dirReplay) replay() (err error) {
 func (r *dirReplay) mayFollowFromFailedRead(err error) bool {
 	return err != nil && r.disk.hasFailed() && !vfs.IsResourceExhausted(err) && !errors.Is(err, vfs.ErrLocked) &&
 		!errors.Is(err, ErrNodeStarted) && !errors.Is(err, ErrRefused)
+}
+
+// isLostState reports whether a replay has failed for lack of a checkpoint or of the Raft state, which a plan rebuilds.
+func isLostState(err error) bool {
+	_, damaged := errors.AsType[*raftlog.DamageError](err)
+	return damaged || errors.Is(err, raftlog.ErrMissing) || errors.Is(err, recovery.ErrNoCheckpoint)
 }
 
 // checkIntact returns a *DamageError if the source has lost data, unless that is to be skipped.

@@ -175,7 +175,7 @@ func (r *dirReplay) describeSalvaged(out *source, p *sourcePartition) error {
 }
 
 // copyAndRepair salvages a source that cannot be replayed, because its identity, its checkpoint or its Raft state is
-// unreadable. It copies the files as they are, and the repair of the copy rebuilds that state.
+// lost. It copies the files as they are, and the repair of the copy rebuilds that state.
 func (r *dirReplay) copyAndRepair() error {
 	if err := r.createOut(); err != nil {
 		return err

@@ -319,9 +319,6 @@ func repairNode(s *scenario) (*result, error) {
 
 // replayNode runs `wal replay --to-dir --skip-damaged`.
 func replayNode(s *scenario) (*result, error) {
-	if s.replicas[0].lostCheckpoints == 2 {
-		return nil, errNotApplicable // a replay begins at the checkpoint, so this is a case for `repair plan`
-	}
 	d, r := s.nodeDisk(), &result{inputs: s.replicas[:1]}
 	report, err := replay.ToDir(replay.DirOptions{
 		FS: d, Dir: nodeDir, Out: "/out", SkipDamaged: true,
