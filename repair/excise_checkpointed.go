@@ -248,7 +248,11 @@ func (d *Draft) exciseAndCheckpoint(l *closedLog) error {
 		l.state.Txns = slices.DeleteFunc(slices.Clone(l.state.Txns), func(t segment.Txn) bool {
 			return t.Last < 0 && (t.First >= l.start || l.hasMarkerFor(t.ProducerID))
 		})
+		endUnknown := slices.ContainsFunc(l.Lost, func(r logstate.OffsetRange) bool { return r.Last < 0 })
 		for _, t := range l.patch.Open {
+			if endUnknown { // its marker may have been in the lost end of the log
+				d.describeTxn(l, &salvage.Txn{Producer: t.ProducerID, First: t.First, Marker: -1})
+			}
 			if !slices.Contains(segment.OpenTxns(l.state.Txns), t.ProducerID) {
 				l.state.Txns = append(l.state.Txns, t)
 			}

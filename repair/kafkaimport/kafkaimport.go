@@ -187,6 +187,12 @@ func (im *importer) addFindings(plan *logPlan) {
 	if plan.torn {
 		im.note("%s: an incomplete batch after offset %d is left out", plan.partitionName, plan.end-1)
 	}
+	for _, r := range plan.replicas {
+		if r.hasImpossibleStart() {
+			im.note("%s: the checkpointed log start offset %d is after the end of the log, and is ignored", r.path,
+				r.dir.LogStarts[r.String()])
+		}
+	}
 	for _, text := range plan.describeDifferences() {
 		im.note("%s: %s", plan.partitionName, text)
 	}

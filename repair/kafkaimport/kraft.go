@@ -114,6 +114,13 @@ func (im *importer) readCluster() error {
 	if err := reader.read(); err != nil {
 		return err
 	}
+	// A log that a controller has ever written to cannot be empty.
+	if plan.end == 0 && len(plan.lost) == 0 && len(im.replicas) > 0 {
+		plan.lost = append(plan.lost, replay.Loss{
+			Topic: kraftLog.topic, Last: -1, File: replicas[0].path, Verdict: string(finding.Corrupt),
+			Detail: "the KRaft log has no records, although there are partitions",
+		})
+	}
 	im.report.MetadataOffset, im.cluster.complete = plan.end, len(plan.lost) == 0
 	im.addFindings(plan)
 	if !im.cluster.complete {

@@ -154,11 +154,13 @@ func (p *logPlan) dropReplacedTail() {
 
 // findLogStart returns the highest log start offset, so that deleted records do not return from a replica that missed
 // the deletion. A replica that has diverged may have deleted records that the imported history never had, so it does
-// not count. Without its leader epochs, a replica cannot tell deleted segments from missing ones.
+// not count, and neither does one outside the ISR. Without its leader epochs, a replica cannot tell deleted
+// segments from missing ones.
 func (p *logPlan) findLogStart() int64 {
 	highest, lowest := int64(-1), int64(math.MaxInt64)
+	trustISR := p.replicas[0].inSync
 	for _, r := range p.replicas {
-		if p.limits[r] < r.scanned.KnownEnd() {
+		if p.limits[r] < r.scanned.KnownEnd() || (trustISR && !r.inSync) {
 			continue
 		}
 		if r.hasEpochs {

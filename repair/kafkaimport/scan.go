@@ -18,6 +18,7 @@ func (r *replica) scan(fsys vfs.FS, compacted, keepUnproven bool, progress func(
 	l := r.dir.DescribeLog(fsys, r.path, r.listing)
 	_, cleaned := r.dir.CleanerOffsets[r.String()]
 	r.cleanable = compacted || cleaned
+	l.MayBeUncleaned = !l.Compacted
 	l.Compacted, l.KeepUnproven = l.Compacted || compacted, keepUnproven
 	unreported, read := r.size(), int64(0)
 	r.scanned, err = l.Scan(func(b *salvage.Batch) error {
@@ -72,9 +73,17 @@ func (r *replica) lastEpoch() int32 {
 	return r.epochs[len(r.epochs)-1].Epoch
 }
 
+// hasImpossibleStart reports whether the checkpointed log start offset is after the end of the log.
+func (r *replica) hasImpossibleStart() bool {
+	return r.end > 0 && r.dir.LogStarts[r.String()] > r.scanned.KnownEnd()
+}
+
 // logStart returns the log start offset of the replica. If the first segments are missing, it is below the first file.
 func (r *replica) logStart() int64 {
 	start, checkpointed := r.dir.LogStarts[r.String()]
+	if r.hasImpossibleStart() {
+		start, checkpointed = 0, false
+	}
 	if len(r.files) == 0 {
 		if !checkpointed && len(r.epochFile) > 0 {
 			return r.epochFile[0].Start

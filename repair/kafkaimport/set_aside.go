@@ -24,7 +24,7 @@ func (im *importer) checkSetAside(topics map[string]*sourceTopic) {
 					Topic: r.topic, Partition: r.index, Last: -1, File: r.path, Verdict: string(finding.Ambiguous),
 					Detail: "this directory is left out, and no other replica is known to have its records; " +
 						"to import it, make it readable as " + r.partitionName.String() +
-						" in a copy of its log directory",
+						" in a copy of its log directory, or leave out a KRaft log that does not know its topic",
 				})
 			}
 		}
@@ -34,8 +34,10 @@ func (im *importer) checkSetAside(topics map[string]*sourceTopic) {
 // mayBeCurrent reports whether a directory may belong to a partition that still exists. t is the topic of its name.
 func (im *importer) mayBeCurrent(r *replica, t *sourceTopic) bool {
 	if t == nil || int(r.index) >= len(t.partitions) {
-		return !im.cluster.complete && !im.cluster.removed[r.topicID] &&
-			kafkadir.StateOf(filepath.Base(r.path)) != kafkadir.Deleted
+		// A KRaft log can lose its end without a trace, so only its record of the deletion settles the matter.
+		state := kafkadir.StateOf(filepath.Base(r.path))
+		return !im.cluster.removed[r.topicID] && r.topic != shareStateTopic &&
+			(state == kafkadir.Current || (!im.cluster.complete && state != kafkadir.Deleted))
 	}
 	return r.topicID == t.id || r.topicID == [16]byte{}
 }

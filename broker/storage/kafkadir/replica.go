@@ -46,14 +46,15 @@ func (files Files) Find(kind segment.Kind, base int64) (File, bool) {
 // partition could be overwritten then.
 func (files Files) Compacting() bool { return slices.ContainsFunc(files, File.IsSwap) }
 
-// Orphans returns the base offsets of the segments that have an offset index but no .log file.
+// Orphans returns the base offsets of the segments that have an index but no .log file.
 func (files Files) Orphans() (bases []int64) {
-	for _, index := range files.Of(segment.Index) {
-		if _, found := files.Find(segment.Log, index.Base); !found {
-			bases = append(bases, index.Base)
+	for _, f := range files {
+		_, found := files.Find(segment.Log, f.Base)
+		if !found && (f.Kind == segment.Index || f.Kind == segment.TimeIndex) {
+			bases = append(bases, f.Base)
 		}
 	}
-	return bases
+	return slices.Compact(bases)
 }
 
 func compareFiles(a, b File) int {

@@ -89,7 +89,7 @@ func ScanDir(fsys vfs.FS, topics string, known logstate.State, cfg logstate.Conf
 	if start < bases[0] {
 		f.result.Gaps = appendRange(nil, start, bases[0]-1)
 	}
-	l.Epochs, l.Compacted = st.Epochs, cfg.Compact
+	l.Epochs, l.Compacted, l.MayBeUncleaned = st.Epochs, cfg.Compact, len(known.Segments) == 0
 	if err := f.scan(l, known, cfg); err != nil {
 		return nil, err
 	}

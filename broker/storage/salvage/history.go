@@ -31,9 +31,24 @@ func (r *Replica) history() (epochs []logstate.EpochEntry, knownTo int64) {
 	if listed := logstate.TrimEpochs(r.Log.Epochs, 0, end); len(listed) > 0 && r.agreesWith(r.Log.Epochs) {
 		return listed, math.MaxInt64
 	}
+	epochs, knownTo = r.deriveEpochs()
+	// Either the list or a batch is corrupted, so a later epoch in the list counts too.
+	for _, e := range r.Log.Epochs {
+		if len(epochs) > 0 && e.Epoch > epochs[len(epochs)-1].Epoch {
+			knownTo = min(knownTo, e.Start)
+		}
+	}
+	if n := len(r.Damage); knownTo >= end && (n == 0 || !r.Damage[n-1].OpenEnded) {
+		knownTo = math.MaxInt64
+	}
+	return epochs, knownTo
+}
+
+// deriveEpochs returns the epochs that the batches show, and the offset after the last batch that counts.
+func (r *Replica) deriveEpochs() (epochs []logstate.EpochEntry, knownTo int64) {
 	for i, c := range r.Runs {
-		if c.Size == 0 {
-			continue
+		if !c.isStored() {
+			continue // a restored batch has taken its epoch from its neighbours
 		}
 		n := len(epochs)
 		// No CRC covers an epoch. It is corrupted if it is higher than a later one, and unconfirmed if only the
@@ -49,7 +64,6 @@ func (r *Replica) history() (epochs []logstate.EpochEntry, knownTo int64) {
 			// The earliest possible start keeps the diverged batches of another replica out of a damaged range.
 			start := knownTo
 			for _, e := range r.Log.Epochs {
-				// Either the list or a batch is corrupted, so both count.
 				if e.Epoch == c.Epoch && e.Start > epochs[n-1].Start {
 					start = min(start, e.Start)
 				}
@@ -57,9 +71,6 @@ func (r *Replica) history() (epochs []logstate.EpochEntry, knownTo int64) {
 			epochs = append(epochs, logstate.EpochEntry{Epoch: c.Epoch, Start: start})
 		}
 		knownTo = c.End
-	}
-	if n := len(r.Damage); knownTo >= end && (n == 0 || !r.Damage[n-1].OpenEnded) {
-		knownTo = math.MaxInt64
 	}
 	return epochs, knownTo
 }

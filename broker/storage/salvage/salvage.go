@@ -39,6 +39,9 @@ type Log struct {
 	HighWatermark int64
 	// Compacted means that the cleaner may have removed offsets. The scan also concludes that from the batches.
 	Compacted bool
+	// MayBeUncleaned means that no checkpoint shows that the cleaner has run. It then explains offsets that are missing
+	// between two segments only if the batches have gaps too.
+	MayBeUncleaned bool
 	// Lost lists offsets that a recovery has just replaced by empty batches, without restoring their markers.
 	// Before, if it is not nil, has the files as they were before that.
 	Lost   []logstate.OffsetRange

@@ -53,16 +53,17 @@ type scanner struct {
 	visit   func(*Batch) error
 	replica *Replica
 
-	next      int64   // the offset after the last intact batch
-	expected  int64   // next, plus the offsets that the damaged headers since then claim
-	epoch     int32   // leader epoch of the last intact batch, or -1
-	doubtful  int64   // position of a batch whose offset conflicts with that of its predecessor, or -1
-	damage    *Damage // the damage since the last intact batch
-	tailGaps  []*Damage
-	producers map[int64]int16 // the last epoch of each transactional producer
-	sums      []segment.Sum
-	original  original
-	indexes   []int64 // base offsets of the .index files, ascending; nil until they are needed
+	next        int64   // the offset after the last intact batch
+	expected    int64   // next, plus the offsets that the damaged headers since then claim
+	epoch       int32   // leader epoch of the last intact batch, or -1
+	doubtful    int64   // position of a batch whose offset conflicts with that of its predecessor, or -1
+	damage      *Damage // the damage since the last intact batch
+	tailGaps    []*Damage
+	producers   map[int64]int16 // the last epoch of each transactional producer
+	sums        []segment.Sum
+	original    original
+	sawCleaning bool    // a batch shows that the cleaner has run
+	indexes     []int64 // base offsets of the .index files, ascending; nil until they are needed
 
 	// These describe the current segment.
 	seg        Segment
@@ -95,7 +96,7 @@ func (l *Log) Scan(visit func(*Batch) error) (*Replica, error) {
 	}
 	// Only the entire log shows whether compaction explains the offsets that are missing between two segments.
 	for _, gap := range s.tailGaps {
-		if r.Compacted {
+		if r.Compacted && (s.sawCleaning || !l.MayBeUncleaned) {
 			r.Insert(Run{First: gap.First, End: gap.Last + 1, Segment: gap.Segment, Pos: gap.From, Epoch: gap.epoch})
 		} else {
 			i := slices.IndexFunc(r.Damage, func(d *Damage) bool { return d.Segment > gap.Segment })
@@ -206,7 +207,7 @@ func (s *scanner) addTailGap() {
 	switch {
 	case !s.seg.Exact && (s.indexedEnd() > s.next || s.nextIndex() < s.limit):
 		s.addPart(gap.parts[0])
-	case s.seg.Exact:
+	case s.seg.Exact && !s.log.MayBeUncleaned:
 		s.replica.Insert(Run{First: s.next, End: s.limit, Segment: s.seg.Base, Pos: s.size, Epoch: s.epoch})
 	default:
 		s.tailGaps = append(s.tailGaps, gap)
@@ -264,7 +265,7 @@ func (s *scanner) accept(b *Batch) error {
 	}
 	// The topic may have been compacted under an earlier cleanup policy.
 	if b.BaseOffset > first || (isSparse(&b.Header) && !IsReplacement(&b.Header)) {
-		s.replica.Compacted = true
+		s.replica.Compacted, s.sawCleaning = true, true
 	}
 	if b.IsTransactional() {
 		s.producers[b.ProducerID] = b.ProducerEpoch
