@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	b := newBroker(o, dir, started)
 	if archiveStore != nil {
 		b.archiver = b.newArchiver(archiveStore, o.Archive.Timing)
-		b.trash.archiver = b.archiver
+		b.trash.archiver, b.restorer.archiver = b.archiver, b.archiver
 	}
 	// Other nodes probe this one before its partitions are recovered, so what it knows of them is loaded first.
 	b.heartbeats.loadPositions()

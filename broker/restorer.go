@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
@@ -39,13 +40,14 @@ const (
 // and in the logs, so it continues after a restart.
 type restorer struct {
 	*nodeEnv
-	life    *lifecycle
-	meta    *metaClient
-	logs    *logTable
-	storage *localStorage
-	space   *diskSpace
-	options *RestoreOptions // nil if the node was started without any
-	own     store.Store     // ArchiveOptions.Store
+	life     *lifecycle
+	meta     *metaClient
+	logs     *logTable
+	storage  *localStorage
+	space    *diskSpace
+	options  *RestoreOptions    // nil if the node was started without any
+	own      store.Store        // ArchiveOptions.Store
+	archiver *archiver.Archiver // nil without an archive
 
 	// prepare sets these fields, on the node that bootstraps the cluster.
 	prepared         *restore.Plan
@@ -232,6 +234,18 @@ func unfilledNodes(image *metadata.Image, topics ...*metadata.Topic) (nodes []in
 	return nodes
 }
 
+// checkAfterDamage has the cluster check its own archive if a restore has found that damaged. The status would
+// otherwise stay healthy, and a deletion would rely on the archive. It returns an addition to the restore's error.
+func (r *restorer) checkAfterDamage(ctx context.Context, url string, err error) string {
+	if r.archiver == nil || url != r.meta.Config().ArchiveURL() || !archive.IsDamage(err) {
+		return ""
+	}
+	if r.archiver.Check(ctx) != nil {
+		return "; to have the cluster upload again what it still has, run: chronik archive check --wait 1h"
+	}
+	return "; the cluster now checks its archive and uploads again what it still has; next: chronik archive status"
+}
+
 // advanceTopics does the next step of the restore of single topics into a live cluster.
 func (j *restoreJob) advanceTopics(ctx context.Context, image *metadata.Image) error {
 	topics := j.fedTopics(image)
@@ -239,7 +253,8 @@ func (j *restoreJob) advanceTopics(ctx context.Context, image *metadata.Image) e
 	// A lack of space is not waited out, because the restore would take whatever is freed for the producers.
 	if err != nil && ctx.Err() == nil && (isFatalToRestore(err) || errors.Is(err, ErrNoRoom) || j.space.full.Load()) {
 		j.logger.Error("cannot restore a topic", "point", j.source.Point, "error", err)
-		return j.report(ctx, image, topics, fmt.Sprintf("node %d: %.2000v", j.nodeID, err))
+		failure := fmt.Sprintf("node %d: %.2000v%s", j.nodeID, err, j.checkAfterDamage(ctx, j.url(), err))
+		return j.report(ctx, image, topics, failure)
 	} else if err != nil {
 		return err
 	}

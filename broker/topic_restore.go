@@ -159,7 +159,7 @@ func (b *Broker) planTopicRestore(ctx context.Context, args operation.TopicResto
 	}
 	plan, err := restore.Prepare(ctx, s, request)
 	if err != nil {
-		return nil, topicRestoreError(err)
+		return nil, topicRestoreError(fmt.Errorf("%w%s", err, b.restorer.checkAfterDamage(ctx, url, err)))
 	}
 	return plan, nil
 }

@@ -268,7 +268,15 @@ func (s *session) publish(ctx context.Context) error {
 		isDue = isDue || isWaiting
 	}
 	// A requested check needs a manifest, because maintenance starts only after one.
-	if isDue || s.isUnconfirmed || s.draft.HasChanges() || (s.check.needsManifest() && !s.isMaintaining) {
+	isDue = isDue || s.isUnconfirmed || s.draft.HasChanges() || (s.check.needsManifest() && !s.isMaintaining)
+	if !isDue {
+		// An idle cluster must not vouch for an archive that is gone. The attempt to write finds out what is wrong.
+		_, err := s.Store.Get(ctx, s.draft.Head().GetName(), 0, 1)
+		if isDue = archive.IsDamage(err); err != nil && !isDue {
+			return err
+		}
+	}
+	if isDue {
 		if err := s.writeManifest(ctx); err != nil {
 			return err
 		}

@@ -166,6 +166,9 @@ func awaitArchive(
 			return st, err
 		case err == nil && st.Verdict == healthy && st.hasCaughtUp(ago):
 			return st, nil
+		case time.Since(began) >= limit && err == nil && st.hasCaughtUp(ago):
+			return st, output.Errorf(output.ExitTimeout, "the archive has caught up, but is still %s after %v",
+				st.Verdict, limit)
 		case time.Since(began) >= limit:
 			return st, output.Errorf(output.ExitTimeout, "%w",
 				errors.Join(fmt.Errorf("the archive has not caught up within %v", limit), err))
@@ -206,6 +209,10 @@ func (st *clusterStatus) writeText(w io.Writer) error {
 		if r.Catalog.Manifest < r.Manifest {
 			writeField(w, "note", "the points are those of manifest %d, the last one that was read", r.Catalog.Manifest)
 		}
+	}
+	if r.Catalog != nil && r.Catalog.Damaged > 0 {
+		writeField(w, "damage", "the cluster uploads again what it still has, which repairs later points; the damage "+
+			"is reported until the objects are put back or the points that need them leave the window")
 	}
 	for _, n := range st.Nodes {
 		if n.Archive != nil && n.Archive.PendingBases > 0 {

@@ -138,7 +138,8 @@ func (o Outlook) archiveClause(topic string) string {
 	case archived == nil:
 		return "what an archive has of it is unknown"
 	case archived.Excluded:
-		return "it is not archived, because chronik.archive.enable is false"
+		return "it is not archived, because chronik.archive.enable is false; only points from before that setting " +
+			"have records of it"
 	}
 	window := formatMS(archived.WindowMS)
 	clause := "the archive has its records, and keeps them for " + window

@@ -1,0 +1,45 @@
+package broker
+
+import (
+	"strings"
+	"testing"
+
+	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/test/testenv"
+)
+
+// An idle cluster writes no manifest for a long time, but notices that its archive is gone.
+func TestIdleClusterMissesItsArchive(t *testing.T) {
+	t.Parallel()
+	s := store.NewMemory()
+	b := startArchiving(t, vfs.NewMem(1), s, fastArchive)
+	b.write(t, b.singleLog(t, "t"), 0, "k=0")
+	b.flush(t)
+	for _, name := range s.Names() {
+		if err := s.Delete(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	testenv.Eventually(t, "the archiver to stop", func() bool { return b.archiver.Status().Stopped != "" })
+}
+
+// The cluster checks its archive when a restore has found damage in it.
+func TestRestoreReportsDamage(t *testing.T) {
+	t.Parallel()
+	s := store.NewMemory()
+	b := startRestoring(t, vfs.NewMem(1), s)
+	b.write(t, b.singleLog(t, "t"), 0, "k=0")
+	args := operation.TopicRestore{Topic: "t", Name: "copy", At: b.newestPoint(t, "t")}
+	for _, name := range s.Names() {
+		if strings.HasPrefix(name, "packs/") {
+			s.Replace(name, []byte("damaged"))
+		}
+	}
+	_, err := b.restoreTopic(t.Context(), args, true)
+	if err == nil || !strings.Contains(err.Error(), "chronik archive status") {
+		t.Errorf("the restore ends with %v", err)
+	}
+	testenv.Eventually(t, "the damage in the status", func() bool { return len(b.archiver.Status().Damage) > 0 })
+}
