@@ -254,16 +254,38 @@ func differInOneByte(a, b int64) bool {
 // has moved within a gap. The CRC of each mismatch is the difference between the stored and the actual one.
 func (s *scanner) findMismatches() {
 	s.mismatches = nil
-	for _, sum := range segment.LiveSums(s.sums, func(kind segment.Kind, base int64) int64 {
-		if kind != segment.Log || base != s.seg.Base {
-			return -1
-		}
-		return s.size
-	}) {
+	for _, sum := range s.liveSums(s.sums) {
 		if sum.CRC ^= crc32.Checksum(s.reader.Bytes(sum.From, sum.To-sum.From), castagnoli); sum.CRC != 0 {
 			s.mismatches = append(s.mismatches, sum)
 		}
 	}
+}
+
+// isGapConfirmed reports whether chronik.sums vouches for a batch that follows a gap. The caller may not know that the
+// log was compacted, because the cleanup policy has changed or is only in the node's file.
+func (s *scanner) isGapConfirmed(b *Batch) bool {
+	if s.damage != nil || b.BaseOffset <= s.next || b.LastOffset() >= s.limit || b.LastOffset() < 0 {
+		return false
+	}
+	sums, _, _ := segment.DecodeSums(s.log.readFile(segment.SumsFile, 0))
+	confirmedTo := b.Pos
+	for _, sum := range s.liveSums(sums) {
+		if sum.From <= confirmedTo && confirmedTo < min(sum.To, b.Pos+lengthPos) &&
+			crc32.Checksum(s.reader.Bytes(sum.From, sum.To-sum.From), castagnoli) == sum.CRC {
+			confirmedTo = sum.To
+		}
+	}
+	return confirmedTo >= b.Pos+lengthPos
+}
+
+// liveSums returns the entries of chronik.sums that cover the current segment.
+func (s *scanner) liveSums(all []segment.Sum) []segment.Sum {
+	return segment.LiveSums(all, func(kind segment.Kind, base int64) int64 {
+		if kind != segment.Log || base != s.seg.Base {
+			return -1
+		}
+		return s.size
+	})
 }
 
 // offsetBySums returns the base offset of the batch at pos, if flipping one bit of the stored one makes chronik.sums

@@ -246,7 +246,7 @@ func (s *scanner) isIntact(b *Batch) bool {
 	if _, flipped := s.offsetBySums(b.Pos, b.BaseOffset); flipped {
 		return false
 	}
-	return s.offsetFits(b) && s.epochFits(b) && !s.isLost(b) &&
+	return (s.offsetFits(b) || s.isGapConfirmed(b)) && s.epochFits(b) && !s.isLost(b) &&
 		!s.hasForeignBody(&b.Header, b.Pos, b.Pos+int64(b.Size()))
 }
 
