@@ -62,7 +62,7 @@ func TestDocLinks(t *testing.T) {
 			}
 		}
 	}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "*.md"} {
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "*.md"} {
 		found, _ := filepath.Glob(pattern)
 		for _, page := range without(found, pages) {
 			t.Errorf("no link leads from the README to %s", page)

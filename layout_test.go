@@ -74,10 +74,10 @@ func isUnder(path string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") })
 }
 
-// documentedLayers reads the layer of each package from the tables of docs/ARCHITECTURE.md.
+// documentedLayers reads the layer of each package from the tables of docs/internals/ARCHITECTURE.md.
 func documentedLayers(t *testing.T) map[string]int {
 	t.Helper()
-	text, err := os.ReadFile("docs/ARCHITECTURE.md")
+	text, err := os.ReadFile("docs/internals/ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func documentedLayers(t *testing.T) map[string]int {
 	row := regexp.MustCompile("(?m)^\\| *([0-9]+) *\\| *`([a-z0-9/]+)` *\\|")
 	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
 		if _, twice := layers[m[2]]; twice {
-			t.Errorf("docs/ARCHITECTURE.md lists %s twice", m[2])
+			t.Errorf("docs/internals/ARCHITECTURE.md lists %s twice", m[2])
 		}
 		if layers[m[2]], err = strconv.Atoi(m[1]); err != nil {
 			t.Fatal(err)
@@ -104,7 +104,7 @@ func TestLayers(t *testing.T) {
 		}
 		layer, ok := layers[p.ImportPath]
 		if !ok {
-			t.Errorf("%s has no layer in docs/ARCHITECTURE.md", p.ImportPath)
+			t.Errorf("%s has no layer in docs/internals/ARCHITECTURE.md", p.ImportPath)
 			continue
 		}
 		exists[p.ImportPath] = true
@@ -116,7 +116,7 @@ func TestLayers(t *testing.T) {
 	}
 	for name := range layers {
 		if !exists[name] {
-			t.Errorf("docs/ARCHITECTURE.md lists %s, which does not exist", name)
+			t.Errorf("docs/internals/ARCHITECTURE.md lists %s, which does not exist", name)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 
 var flipStride = flag.Int("flip.stride", 97, "TestFlips flips every nth byte; 1 flips all of them")
 
-// isUndetectable reports whether damage in a file may go unreported (see docs/format/wal.md). The reserve is read only
-// by a deep verification.
+// isUndetectable reports whether damage in a file may go unreported (see docs/internals/format/wal.md). The reserve is
+// read only by a deep verification.
 func isUndetectable(name string) bool { return filepath.Base(name) == "reserve" }
 
 // covers reports whether a finding includes a byte of a file.

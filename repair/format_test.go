@@ -12,10 +12,10 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// TestGoldenPlan checks that the example in docs/format/repair.md matches Encode byte for byte, and survives a round
-// trip.
+// TestGoldenPlan checks that the example in docs/internals/format/repair.md matches Encode byte for byte, and survives
+// a round trip.
 func TestGoldenPlan(t *testing.T) {
-	doc, err := os.ReadFile("../docs/format/repair.md")
+	doc, err := os.ReadFile("../docs/internals/format/repair.md")
 	must(t, err)
 	_, rest, _ := strings.Cut(string(doc), "```json golden\n")
 	golden, _, _ := strings.Cut(rest, "```")

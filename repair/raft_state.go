@@ -24,7 +24,8 @@ import (
 	"chronik.dev/chronik/raftdump"
 )
 
-// producerBlock is the maximum number of producer IDs that one Raft entry allocates (docs/format/metadata.md).
+// producerBlock is the maximum number of producer IDs that one Raft entry allocates
+// (docs/internals/format/metadata.md).
 const producerBlock = 1 << 20
 
 // idsPerMilli is about one block per second, far more than the rate at which a node uses up producer IDs in the long

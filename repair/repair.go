@@ -10,7 +10,8 @@
 // crashes or runs out of disk space at any point, another Apply finishes the repair, or Undo restores the directory
 // byte for byte. Until then, a node refuses to start on it (datadir.ErrRepairInterrupted).
 //
-// Some verbs also work on a log directory of Apache Kafka; see Location. docs/format/repair.md specifies the files.
+// Some verbs also work on a log directory of Apache Kafka; see Location. docs/internals/format/repair.md specifies the
+// files.
 package repair
 
 import (

@@ -1,5 +1,5 @@
 // Package archive implements the format of a cluster's backup, and everything that needs only the store: the catalog,
-// reading a point, verification, merging and pruning. docs/format/archive.md specifies the format.
+// reading a point, verification, merging and pruning. docs/internals/format/archive.md specifies the format.
 //
 // # Model
 //

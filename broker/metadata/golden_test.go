@@ -13,16 +13,16 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 )
 
-// TestGolden checks the encoding against the fixture in docs/format/metadata.md, which must stay readable in all
-// releases.
+// TestGolden checks the encoding against the fixture in docs/internals/format/metadata.md, which must stay readable in
+// all releases.
 func TestGolden(t *testing.T) {
-	page, err := os.ReadFile("../../docs/format/metadata.md")
+	page, err := os.ReadFile("../../docs/internals/format/metadata.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := regexp.MustCompile("(?s)fixture: command.*?\n\n```\n(.*?)```").FindSubmatch(page)
 	if m == nil {
-		t.Fatal("docs/format/metadata.md has no fixture")
+		t.Fatal("docs/internals/format/metadata.md has no fixture")
 	}
 	var digits strings.Builder
 	for line := range strings.Lines(string(m[1])) {

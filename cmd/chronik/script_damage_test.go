@@ -85,7 +85,7 @@ func cmdRot(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 // cmdNewer sets a future format version in both copies of the identity file and updates the header CRC. See
-// docs/format/statefile.md for the layout.
+// docs/internals/format/statefile.md for the layout.
 func cmdNewer(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) != 1 {
 		ts.Fatalf("usage: newer DIR")

@@ -48,7 +48,7 @@ consumer = KafkaConsumer(
     session_timeout_ms=10000,
     heartbeat_interval_ms=500,
 )
-consumer.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/testing.md
+consumer.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/internals/testing.md
 seen = set()
 deadline = time.time() + 90
 while len(seen) < n and time.time() < deadline and not failed:

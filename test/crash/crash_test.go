@@ -22,9 +22,9 @@
 // subset of up to 14 unsynced changes at a crash point. It also injects disk faults (three kinds of failed fsync,
 // ENOSPC, EIO and short writes), and crashes and I/O errors during recovery.
 //
-// TestPlantedBugs and TestPlantedFloors inject bugs to show that these tests can fail. docs/testing.md has the commands
-// for long runs. With -crash.results=FILE, a run appends its counts to FILE, including "next", the seed from which to
-// continue. TestResults adds up the file and rejects seeds that ran twice.
+// TestPlantedBugs and TestPlantedFloors inject bugs to show that these tests can fail. docs/internals/testing.md has
+// the commands for long runs. With -crash.results=FILE, a run appends its counts to FILE, including "next", the seed
+// from which to continue. TestResults adds up the file and rejects seeds that ran twice.
 //
 // A failing seed prints the command that repeats it. With -crash.keep=DIR, it also writes the crash image to DIR for
 // `chronik wal verify`. Goroutine scheduling makes runs of one seed differ slightly, so repeat a seed with -count=20.

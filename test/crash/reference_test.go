@@ -162,7 +162,7 @@ func (r *reference) readExpected() string {
 	return ""
 }
 
-// isExempt reports whether docs/format/ allows damage to the file to go undetected.
+// isExempt reports whether docs/internals/format/ allows damage to the file to go undetected.
 func isExempt(name string) bool {
 	return strings.HasSuffix(name, vfs.TempSuffix) ||
 		strings.HasPrefix(name, filepath.Join(root, datadir.EvidenceDir)) ||

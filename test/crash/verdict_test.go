@@ -32,9 +32,9 @@ import (
 // verdict is no more severe than torn, a node must start on the image and serve everything that was acknowledged. The
 // verdict corrupt is allowed only if durable data was damaged.
 //
-// Two kinds of damage are left out, because no reader can distinguish them from a torn write (see docs/format/wal.md):
-// a sector that the device reverted after acknowledging an fsync, and zeros in a part of a growing file that never held
-// anything else.
+// Two kinds of damage are left out, because no reader can distinguish them from a torn write (see
+// docs/internals/format/wal.md): a sector that the device reverted after acknowledging an fsync, and zeros in a part of
+// a growing file that never held anything else.
 
 // damageClass is the damage that an image received in addition to the power loss.
 type damageClass int

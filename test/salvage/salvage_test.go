@@ -1,5 +1,6 @@
 // Package salvage gives identical damage to every way of recovering a partition, and checks the results against what
-// was written. It shares no scanner, merger or judge of transactions with the product. docs/testing.md describes it.
+// was written. It shares no scanner, merger or judge of transactions with the product. docs/internals/testing.md
+// describes it.
 package salvage
 
 import (

@@ -1,4 +1,4 @@
-// The objects of an archive; see docs/format/archive.md.
+// The objects of an archive; see docs/internals/format/archive.md.
 //
 // Field numbers are never reused. A change that an older release would read incorrectly needs a new version in the
 // header of the objects. Offset ranges include `first` and exclude `end`.

@@ -63,7 +63,7 @@ const (
 	minPing        = 10 * time.Second // a client that pings more often is disconnected
 )
 
-// Identity is a node's response to Identify. docs/format/identity.md describes the fields.
+// Identity is a node's response to Identify. docs/internals/format/identity.md describes the fields.
 type Identity struct {
 	NodeID       int32    // node.id; not negative
 	ClusterID    string   // 1 to 255 bytes

@@ -32,13 +32,13 @@ func testSnapFile() snapFile {
 // golden returns the bytes of the hex block that follows the line `fixture: name` in the format documentation.
 func golden(t *testing.T, name string) []byte {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/format/raftlog.md")
+	page, err := os.ReadFile("../../../docs/internals/format/raftlog.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := regexp.MustCompile("(?s)fixture: " + name + "\n\n```\n(.*?)```").FindSubmatch(page)
 	if m == nil {
-		t.Fatalf("docs/format/raftlog.md has no fixture %q", name)
+		t.Fatalf("docs/internals/format/raftlog.md has no fixture %q", name)
 	}
 	var digits strings.Builder
 	for line := range strings.Lines(string(m[1])) {

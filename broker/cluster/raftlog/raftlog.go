@@ -13,7 +13,7 @@
 // Create bootstraps a new quorum, and Join prepares a member that an existing quorum will add. Open reads the state and
 // repairs what can be repaired without loss. Inspect, OpenReadOnly and Examine only read.
 //
-// docs/format/raftlog.md specifies the format.
+// docs/internals/format/raftlog.md specifies the format.
 package raftlog
 
 import (

@@ -26,7 +26,7 @@ const (
 	flagInstall = 1 // the snapshot came from a leader, and has a reset frame in the log
 )
 
-// Offsets of the header fields; see docs/format/raftlog.md.
+// Offsets of the header fields; see docs/internals/format/raftlog.md.
 const (
 	snapOffVersion   = 4
 	snapOffFlags     = 6

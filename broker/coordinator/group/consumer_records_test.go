@@ -9,8 +9,8 @@ import (
 	"chronik.dev/chronik/test/alloc"
 )
 
-// goldenKinds are the records of docs/format/consumer-offsets.md that Apache Kafka wrote for groups of the consumer
-// protocol.
+// goldenKinds are the records of docs/internals/format/consumer-offsets.md that Apache Kafka wrote for groups of the
+// consumer protocol.
 var goldenKinds = map[string]KeyKind{"epoch": ConsumerEpochKey, "member": ConsumerMemberKey,
 	"classic-member": ConsumerMemberKey, "target-epoch": TargetEpochKey,
 	"target": TargetMemberKey, "current": CurrentAssignmentKey, "regex": ConsumerRegexKey}

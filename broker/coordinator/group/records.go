@@ -10,8 +10,8 @@ import (
 )
 
 // This file has the record formats of __consumer_offsets, as Apache Kafka 4.3 writes them (see
-// docs/format/consumer-offsets.md). A key starts with an int16 for the kind of record, and a value with its version.
-// All value versions can be read.
+// docs/internals/format/consumer-offsets.md). A key starts with an int16 for the kind of record, and a value with its
+// version. All value versions can be read.
 
 // KeyKind is the kind of a record, the first int16 of its key.
 type KeyKind int16

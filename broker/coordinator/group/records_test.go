@@ -16,9 +16,10 @@ import (
 	"chronik.dev/chronik/test/alloc"
 )
 
-// golden returns the hex blocks of docs/format/consumer-offsets.md, which are records written by Apache Kafka 4.3.1.
+// golden returns the hex blocks of docs/internals/format/consumer-offsets.md, which are records written by Apache Kafka
+// 4.3.1.
 func golden(t testing.TB) map[string][]byte {
-	page, err := os.ReadFile("../../../docs/format/consumer-offsets.md")
+	page, err := os.ReadFile("../../../docs/internals/format/consumer-offsets.md")
 	if err != nil {
 		t.Fatal(err)
 	}

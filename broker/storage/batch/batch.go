@@ -12,7 +12,7 @@
 // Parse reads a header. Check validates a batch from a producer, and CheckStored validates a batch from a log. Each
 // iterates over concatenated batches. SetBaseOffset, SetLeaderEpoch, SetAppendTime and SetProducer modify a batch in
 // place. Records decodes and Builder encodes. Filter removes records for compaction, and Recompress changes the codec.
-// docs/format/batch.md describes the format.
+// docs/internals/format/batch.md describes the format.
 package batch
 
 import (

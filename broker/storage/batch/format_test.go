@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-// TestFormatPage decodes the hex of docs/format/batch.md and encodes it again.
+// TestFormatPage decodes the hex of docs/internals/format/batch.md and encodes it again.
 func TestFormatPage(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/format/batch.md")
+	page, err := os.ReadFile("../../../docs/internals/format/batch.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := regexp.MustCompile("(?s)```hex batch\n(.*?)```").FindSubmatch(page)
 	if m == nil {
-		t.Fatal("docs/format/batch.md has no batch")
+		t.Fatal("docs/internals/format/batch.md has no batch")
 	}
 	raw, err := hex.DecodeString(strings.Join(strings.Fields(string(m[1])), ""))
 	if err != nil {

@@ -47,7 +47,7 @@ func open(t testing.TB, fsys vfs.FS, node int32) *Dir {
 }
 
 func TestGoldenIdentity(t *testing.T) {
-	doc, err := os.ReadFile("../../../docs/format/identity.md")
+	doc, err := os.ReadFile("../../../docs/internals/format/identity.md")
 	must(t, err)
 	_, rest, _ := strings.Cut(string(doc), "```hex\n")
 	text, _, _ := strings.Cut(rest, "```")

@@ -15,7 +15,8 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// FormatVersion is the version of the directory layout and of the identity's body. See docs/format/identity.md.
+// FormatVersion is the version of the directory layout and of the identity's body. See
+// docs/internals/format/identity.md.
 const FormatVersion = 1
 
 var identityKind = [4]byte{'I', 'D', 'E', 'N'}

@@ -11,7 +11,7 @@ import (
 )
 
 // Marker files record what a node has learned about itself and must still know after a restart. Each holds one JSON
-// object, and exists only while its condition lasts. docs/format/identity.md describes them.
+// object, and exists only while its condition lasts. docs/internals/format/identity.md describes them.
 const (
 	ExcludedFile   = "excluded.json"
 	MemberFile     = "member.json"

@@ -12,7 +12,7 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// RepairsDir holds one directory per repair that was applied or begun (docs/format/repair.md).
+// RepairsDir holds one directory per repair that was applied or begun (docs/internals/format/repair.md).
 const RepairsDir = "repairs"
 
 // UnfinishedDir exists in a log directory of Apache Kafka while a repair changes it. Kafka knows nothing of repairs,

@@ -85,7 +85,7 @@ func (c *Checkpoint) Version() uint16 {
 // Store makes the checkpoint durable in its state file.
 func (c *Checkpoint) Store(f *statefile.File) error { return f.StoreVersion(c.Version(), c.Marshal()) }
 
-// Marshal encodes the checkpoint (docs/format/checkpoint.md).
+// Marshal encodes the checkpoint (docs/internals/format/checkpoint.md).
 func (c *Checkpoint) Marshal() []byte {
 	version := c.Version()
 	b := make([]byte, 0, checkpointBytes+256*len(c.Partitions))

@@ -18,7 +18,7 @@ import (
 // golden returns the bytes of the fenced hex block under a heading of a format page.
 func golden(t *testing.T, page, heading string) []byte {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/format/" + page)
+	text, err := os.ReadFile("../../../docs/internals/format/" + page)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,8 @@ import (
 	"chronik.dev/chronik/internal/binread"
 )
 
-// Versions and sizes of the WAL frame payloads, which docs/format/journal-frames.md specifies. Integers are big-endian.
+// Versions and sizes of the WAL frame payloads, which docs/internals/format/journal-frames.md specifies. Integers are
+// big-endian.
 const (
 	payloadVersion      = 1
 	mergedVersion       = 2 // a Replacement that lists merged segments

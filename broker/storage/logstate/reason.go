@@ -10,8 +10,8 @@ import (
 // OfflineReason is the text of the error that took a partition offline, as a checkpoint stores it.
 //
 // Most of the text is free-form, but later startups and the offline tools parse the phrases in this file. These phrases
-// are part of the on-disk format (docs/format/checkpoint.md) and must never be reworded. They call the WAL "journal".
-// This file is the only place that produces or parses them.
+// are part of the on-disk format (docs/internals/format/checkpoint.md) and must never be reworded. They call the WAL
+// "journal". This file is the only place that produces or parses them.
 type OfflineReason string
 
 const (

@@ -26,7 +26,7 @@ const parkedFileSize = 4 << 20
 // MaxParkedFile is the maximum size of a file of parked frames, in bytes.
 const MaxParkedFile = parkedFileSize + wal.MaxPayload + 1<<20
 
-// parkedMagic starts a file of parked frames; see docs/format/journal-frames.md.
+// parkedMagic starts a file of parked frames; see docs/internals/format/journal-frames.md.
 const parkedMagic = "CHRHELD1"
 
 // parker copies the frames of one partition from the WAL to files in evidence/, so that the WAL can be recycled while

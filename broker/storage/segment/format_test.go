@@ -11,10 +11,10 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 )
 
-// golden returns a fenced block of a page in docs/format.
+// golden returns a fenced block of a page in docs/internals/format.
 func golden(t *testing.T, page, kind, name string) []byte {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/format/" + page)
+	text, err := os.ReadFile("../../../docs/internals/format/" + page)
 	if err != nil {
 		t.Fatal(err)
 	}

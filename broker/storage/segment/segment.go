@@ -11,8 +11,8 @@
 // size that the caller passes and the batch headers. A missing, short or foreign index slows reads down but never loses
 // a record. Decoders allocate in proportion to their input.
 //
-// Partition logs use Create, Open and Segment. Tools use Scan, Verify and RebuildIndexes. docs/format/segment.md and
-// docs/format/sums.md describe the formats.
+// Partition logs use Create, Open and Segment. Tools use Scan, Verify and RebuildIndexes.
+// docs/internals/format/segment.md and docs/internals/format/sums.md describe the formats.
 package segment
 
 import (

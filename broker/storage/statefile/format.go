@@ -9,7 +9,7 @@ import (
 // MaxBody is the maximum size of a state in bytes.
 const MaxBody = 256 << 20
 
-// Byte offsets of the header fields. See docs/format/statefile.md.
+// Byte offsets of the header fields. See docs/internals/format/statefile.md.
 const (
 	offMagic     = 0
 	offVersion   = 4

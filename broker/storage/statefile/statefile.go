@@ -3,7 +3,7 @@
 // After Store returns, either file alone yields the new state. After a crash during Store, or after the loss of one
 // file, Load returns either the old or the new state intact. Keeping one current file and its predecessor would not be
 // enough: an old checkpoint points into WAL segments that have been freed, and an old vote lets a node vote twice.
-// docs/format/statefile.md describes the format.
+// docs/internals/format/statefile.md describes the format.
 //
 // Create creates both files, Load reads them without changing anything, and Store replaces both, the stale copy first.
 // Repair rewrites the loaded copy and then updates the stale one.

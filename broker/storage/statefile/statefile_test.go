@@ -53,7 +53,7 @@ func wantState(t testing.TB, f *File, body string, seq uint64) {
 }
 
 func TestGolden(t *testing.T) {
-	doc, err := os.ReadFile("../../../docs/format/statefile.md")
+	doc, err := os.ReadFile("../../../docs/internals/format/statefile.md")
 	must(t, err)
 	_, rest, _ := strings.Cut(string(doc), "```hex\n")
 	text, _, _ := strings.Cut(rest, "```")

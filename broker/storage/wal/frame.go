@@ -10,7 +10,7 @@ import (
 type Type uint8
 
 // The frame types. Except in RaftEntry, Frame.ID is the topic ID and Frame.Partition is the partition.
-// docs/format/journal-frames.md describes the payloads.
+// docs/internals/format/journal-frames.md describes the payloads.
 const (
 	// Batch appends the record batch in Payload. First and Last are its offsets, and Epoch is the leader epoch.
 	Batch Type = 1

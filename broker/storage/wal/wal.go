@@ -5,7 +5,8 @@
 // data groups, markers and footers share one structure. Every 512-byte sector has a checksum that mixes its content
 // with its position and with the generation, a random number that changes each time the file is reused. A reader can
 // therefore tell whether a sector is current, left from the previous generation, or corrupted, and can distinguish a
-// torn write from lost data. docs/format/wal.md and docs/format/journal-frames.md describe the format.
+// torn write from lost data. docs/internals/format/wal.md and docs/internals/format/journal-frames.md describe the
+// format.
 //
 // Package writer appends to a log. Package inspector reads one, continues past damage and classifies it. The inspector
 // returns a ResumePoint, from which the writer reopens the log.

@@ -97,7 +97,7 @@ func flipRecord(wal string) error {
 			return err
 		}
 		if len(b) < 32 || filepath.Base(name) != fmt.Sprintf("%020d.wal", binary.LittleEndian.Uint64(b[24:])) {
-			continue // a spare segment, whose records are stale (docs/format/wal.md)
+			continue // a spare segment, whose records are stale (docs/internals/format/wal.md)
 		}
 		if at := bytes.Index(b, []byte(valuePrefix)); at >= 0 {
 			b[at+len(valuePrefix)] ^= 0x80

@@ -67,7 +67,7 @@ def consumer(l, topic, group):
         topic, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed", **config(l)
     )
     if topic == "of-" + l.who:
-        c.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/testing.md
+        c.partitions_for_topic(topic)  # before it joins: see "Clients' own test suites" in docs/internals/testing.md
     return c
 
 

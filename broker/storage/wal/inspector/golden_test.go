@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden hex into the format page")
 
-const formatPage = "../../../../docs/format/wal.md"
+const formatPage = "../../../../docs/internals/format/wal.md"
 
 // goldenDir writes the log that the format page shows: two frames with a synced marker, closed.
 func goldenDir(t testing.TB) (*vfs.Mem, writer.Options) {
