@@ -30,6 +30,8 @@ type goPackage struct {
 	ImportPath, Dir, Name, Doc string
 	Imports, Deps              []string
 	GoFiles                    []string
+
+	parsesFlags bool // it depends on cobra or pflag
 }
 
 // listPackages returns the packages that have code other than tests. Imports and Deps list only this module's packages.
@@ -49,7 +51,9 @@ func listPackages(t *testing.T) []goPackage {
 			t.Fatalf("go list: %v", err)
 		}
 		p.ImportPath = strings.TrimPrefix(p.ImportPath, module+"/")
-		p.Imports, p.Deps = inModule(p.Imports), inModule(p.Deps)
+		p.parsesFlags = slices.Contains(p.Deps, "github.com/spf13/pflag")
+		p.Imports = inModule(p.Imports)
+		p.Deps = inModule(p.Deps)
 		if len(p.GoFiles) > 0 {
 			all = append(all, p)
 		}
@@ -121,19 +125,42 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestPackageGroups checks that storage knows nothing of the cluster, and that internal knows nothing of chronik.
+// TestPackageGroups checks that storage knows nothing of the cluster, and that internal knows nothing of chronik. The
+// exception is internal/client, which talks to nodes and so shares their settings, reports and health rules.
 func TestPackageGroups(t *testing.T) {
 	allowed := map[string][]string{
 		"broker/storage": {"broker/storage", "broker/config", "internal"},
 		"internal":       {"internal"},
 	}
 	for _, p := range listPackages(t) {
+		if isUnder(p.ImportPath, "internal/client") {
+			continue // see TestClientPackages
+		}
 		for group, dirs := range allowed {
 			for _, imported := range p.Imports {
 				if isUnder(p.ImportPath, group) && !isUnder(imported, dirs...) {
 					t.Errorf("%s imports %s; packages in %s may import only %v", p.ImportPath, imported, group, dirs)
 				}
 			}
+		}
+	}
+}
+
+// TestClientPackages checks that internal/client knows nothing of the command line, and that nothing that it builds on
+// depends on it.
+func TestClientPackages(t *testing.T) {
+	for _, p := range listPackages(t) {
+		isClient := isUnder(p.ImportPath, "internal/client")
+		for _, imported := range p.Imports {
+			if isClient && !isUnder(imported, "internal", "broker") {
+				t.Errorf("%s imports %s; client packages may import only internal and broker", p.ImportPath, imported)
+			}
+			if !isClient && isUnder(p.ImportPath, "internal", "broker") && isUnder(imported, "internal/client") {
+				t.Errorf("%s imports the client package %s", p.ImportPath, imported)
+			}
+		}
+		if isClient && p.parsesFlags {
+			t.Errorf("%s depends on cobra or pflag; flags belong in cmd", p.ImportPath)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
+	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/test/testenv"
 )
 

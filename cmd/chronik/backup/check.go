@@ -11,14 +11,15 @@ import (
 
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 func newCheckCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "check",
@@ -56,7 +57,7 @@ Exit codes with --wait: 0 no damage, 3 the archive is damaged, 14 the check has 
 					}
 					change, verdict = describeCheck(r)
 				}
-				err = session.ReportChanges(a, s, "archive-check", "check", "archive", []session.Change{change})
+				err = remote.ReportChanges(a, s, "archive-check", "check", "archive", []session.Change{change})
 				return errors.Join(err, verdict)
 			})(cmd, args)
 		},
@@ -75,7 +76,7 @@ func requestCheck(s *session.Session) (url string, err error) {
 }
 
 // pollCheck returns the writer's report. If another node has become the writer, it requests the check again.
-func pollCheck(ctx context.Context, o *session.ClientOptions) (*archivereport.Report, error) {
+func pollCheck(ctx context.Context, o *remote.ClientOptions) (*archivereport.Report, error) {
 	s, err := o.Connect(ctx)
 	if err != nil {
 		return nil, err

@@ -6,14 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 )
 
 type statusOptions struct {
 	source
-	session.ClientOptions
+	remote.ClientOptions
 	wait    time.Duration
 	topic   string
 	changes int

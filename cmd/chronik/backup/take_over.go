@@ -7,14 +7,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 func newTakeOverCommand(a *output.App) *cobra.Command {
 	o := &struct {
-		session.ClientOptions
+		remote.ClientOptions
 		apply bool
 	}{}
 	cmd := &cobra.Command{
@@ -41,7 +42,7 @@ Without --apply, the command only describes the archive. It needs ALTER on the c
 				return err
 			}
 			change := describeTakeOver(r, o.apply)
-			err = session.ReportChanges(a, s, "archive-take-over", "take over", "archive", []session.Change{change})
+			err = remote.ReportChanges(a, s, "archive-take-over", "take over", "archive", []session.Change{change})
 			if err == nil && r.Needed && !o.apply {
 				fmt.Fprintf(a.Err, "Archiving has stopped because %s.\nNothing was changed; add --apply.\n", r.Stopped)
 			}

@@ -1,16 +1,11 @@
 package output
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 	"syscall"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/archive"
@@ -23,30 +18,30 @@ import (
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/writer"
+	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/repair/quorum"
 )
 
-// Exit codes of all commands. If several apply, the most severe one is used: I/O error, then permission denied,
-// corruption, ambiguous damage, and torn tail.
+// The exit codes, which package exit defines.
 const (
-	ExitClean       = 0
-	ExitFailed      = 1
-	ExitUsage       = 2
-	ExitCorrupt     = 3
-	ExitTorn        = 4
-	ExitRunning     = 5
-	ExitIO          = 6
-	ExitRefused     = 7
-	ExitStale       = 8
-	ExitNoSpace     = 9
-	ExitAmbiguous   = 10
-	ExitUnreachable = 11
-	ExitNotFound    = 12
-	ExitDenied      = 13
-	ExitTimeout     = 14
-	ExitVersion     = 15
+	ExitClean       = exit.Clean
+	ExitFailed      = exit.Failed
+	ExitUsage       = exit.Usage
+	ExitCorrupt     = exit.Corrupt
+	ExitTorn        = exit.Torn
+	ExitRunning     = exit.Running
+	ExitIO          = exit.IO
+	ExitRefused     = exit.Refused
+	ExitStale       = exit.Stale
+	ExitNoSpace     = exit.NoSpace
+	ExitAmbiguous   = exit.Ambiguous
+	ExitUnreachable = exit.Unreachable
+	ExitNotFound    = exit.NotFound
+	ExitDenied      = exit.Denied
+	ExitTimeout     = exit.Timeout
+	ExitVersion     = exit.Version
 )
 
 // exitTable describes the exit codes for `chronik help exit-codes`.
@@ -80,30 +75,17 @@ var exitTable = []struct {
 	{ExitVersion, "unknown format version: written by a newer version of chronik"},
 }
 
-// ExitError is an error with an exit code. If Err is nil no message is printed, because the command has already
-// reported its result.
-type ExitError struct {
-	Code int
-	Err  error
-}
-
-func (e *ExitError) Error() string {
-	if e.Err == nil {
-		return ""
-	}
-	return e.Err.Error()
-}
-
-func (e *ExitError) Unwrap() error { return e.Err }
+// ExitError is an error with an exit code.
+type ExitError = exit.Error
 
 // Errorf is like fmt.Errorf, but the command exits with the given code.
 func Errorf(code int, format string, args ...any) error {
-	return &ExitError{Code: code, Err: fmt.Errorf(format, args...)}
+	return exit.Errorf(code, format, args...)
 }
 
 // Refusedf returns an error for an action that a safety check rejected.
 func Refusedf(format string, args ...any) error {
-	return Errorf(ExitRefused, format, args...)
+	return exit.Refusedf(format, args...)
 }
 
 // exitCauses maps errors to exit codes. An error can wrap several of them. The first match wins, so the order matters.
@@ -148,23 +130,6 @@ var exitCauses = []struct {
 	{consensus.ErrNoTransport, ExitRefused},
 	{datadir.ErrOtherCluster, ExitRefused},
 	{datadir.ErrForeign, ExitRefused},
-	{kerr.UnknownTopicOrPartition, ExitNotFound},
-	{kerr.UnknownTopicID, ExitNotFound},
-	{kerr.GroupIDNotFound, ExitNotFound},
-	{kerr.TransactionalIDNotFound, ExitNotFound},
-	{kerr.BrokerIDNotRegistered, ExitNotFound},
-	{kerr.TopicAuthorizationFailed, ExitDenied},
-	{kerr.GroupAuthorizationFailed, ExitDenied},
-	{kerr.TransactionalIDAuthorizationFailed, ExitDenied},
-	{kerr.ClusterAuthorizationFailed, ExitDenied},
-	{kerr.SaslAuthenticationFailed, ExitDenied},
-	{kerr.DelegationTokenAuthorizationFailed, ExitDenied},
-	{kerr.NonEmptyGroup, ExitRefused},
-	{kerr.PolicyViolation, ExitRefused},
-	{kerr.RequestTimedOut, ExitTimeout},
-	{kgo.ErrRecordTimeout, ExitTimeout},
-	{context.DeadlineExceeded, ExitTimeout},
-	{os.ErrDeadlineExceeded, ExitTimeout},
 }
 
 // ExitCode maps an error to its exit code. All commands share this mapping.
@@ -192,7 +157,7 @@ func ExitCode(err error) int {
 			return c.code
 		}
 	}
-	return ExitFailed
+	return exit.Code(err)
 }
 
 // ExitCodes returns the list of exit codes and their meanings.

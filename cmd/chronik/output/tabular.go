@@ -3,9 +3,9 @@ package output
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 
+	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -67,13 +67,7 @@ func (t Prose[I, S]) Summary(w io.Writer, value any) error {
 func Pluralize[N humanize.Integer](n N, noun string) string { return humanize.Count(n, noun) }
 
 // JoinIDs formats broker IDs as a comma-separated list.
-func JoinIDs(ids []int32) string {
-	parts := make([]string, len(ids))
-	for i, id := range ids {
-		parts[i] = strconv.Itoa(int(id))
-	}
-	return strings.Join(parts, ",")
-}
+func JoinIDs(ids []int32) string { return kafkatext.JoinIDs(ids) }
 
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {
@@ -84,12 +78,7 @@ func OrDash(s string) string {
 }
 
 // OrEmpty returns *s, or "" if s is nil.
-func OrEmpty(s *string) string {
-	if s == nil {
-		return ""
-	}
-	return *s
-}
+func OrEmpty(s *string) string { return kafkatext.OrEmpty(s) }
 
 // maxShownBytes limits the length of a key or value in text output. -o ndjson prints it in full.
 const maxShownBytes = 120

@@ -1,6 +1,9 @@
 package usage
 
-import "chronik.dev/chronik/broker/config"
+import (
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/internal/client/dial"
+)
 
 // Environment variables that stand for flags rather than configuration keys.
 const (
@@ -8,9 +11,9 @@ const (
 	EnvAdminListen = config.EnvPrefix + "ADMIN_LISTEN"
 	EnvPeerListen  = config.EnvPrefix + "PEER_LISTEN"
 	EnvConfig      = config.EnvPrefix + "CONFIG"
-	EnvBootstrap   = config.EnvPrefix + "BOOTSTRAP"
+	EnvBootstrap   = dial.EnvBootstrap
 
-	EnvCommandConfig = config.EnvPrefix + "COMMAND_CONFIG"
+	EnvCommandConfig = dial.EnvCommandConfig
 	EnvAdminCA       = config.EnvPrefix + "ADMIN_CA"
 	EnvAdminToken    = config.EnvPrefix + "ADMIN_TOKEN_FILE"
 	EnvContext       = config.EnvPrefix + "CONTEXT"

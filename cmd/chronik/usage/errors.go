@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
 // ExplainError rewrites a parse error from cobra or pflag so that it says what is missing or wrong, and what the user
@@ -285,10 +285,8 @@ func invalidValue(e *pflag.InvalidValueError) error {
 	return fmt.Errorf("invalid --%s %s; expected %s", e.GetFlag().Name, e.GetValue(), expected)
 }
 
-// ClosestName returns the name that is most similar to typed, or "" if none is close.
-func ClosestName(typed string, names []string) string {
-	return humanize.Nearest(typed, names, len(typed)/3+2)
-}
+// ClosestName returns the name that the user probably meant, or "" if none is close.
+func ClosestName(typed string, names []string) string { return kafkatext.ClosestName(typed, names) }
 
 // Error marks err as a usage error.
 func Error(err error) error { return &output.ExitError{Code: output.ExitUsage, Err: err} }

@@ -14,11 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/acltext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/acltext"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 // aclArgumentsHelp describes the arguments that all ACL commands take.
@@ -54,7 +55,7 @@ type aclTotals struct {
 }
 
 func newACLListCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "list [PRINCIPAL] [OPERATION...] [RESOURCE...]",
 		Short: "List ACLs",
@@ -199,12 +200,12 @@ func aclRequestError(s *session.Session, action string, err error, o acl.Operati
 
 // completeACLArguments offers users for the first argument of an ACL command, and operations, topics and groups for the
 // others.
-func completeACLArguments(o *session.ClientOptions) session.CompletionFunc {
+func completeACLArguments(o *remote.ClientOptions) remote.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) == 0 {
 			return completeUsers(o)(cmd, nil, toComplete)
 		}
-		return session.Complete(o, func(s *session.Session) ([]string, error) {
+		return remote.Complete(o, func(s *session.Session) ([]string, error) {
 			all := acltext.Keywords()
 			topics, err := s.Admin.ListTopics(s.Ctx)
 			for _, name := range topics.Names() {

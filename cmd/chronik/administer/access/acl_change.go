@@ -12,15 +12,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/acltext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/acltext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // aclChangeOptions holds the flags of the commands that add or remove ACLs.
 type aclChangeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	acltext.Roles
 	host        string
 	dryRun, yes bool

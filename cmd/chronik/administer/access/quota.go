@@ -10,10 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // QuotaCommand returns `chronik quota` with its subcommands.
@@ -62,7 +63,7 @@ func newQuotaInfo(entity kadm.ClientQuotaEntity, values kadm.ClientQuotaValues) 
 }
 
 func newQuotaListCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "list [user:NAME | client:ID | address:IP | users | clients | addresses]...",
 		Short: "List quotas",
@@ -138,7 +139,7 @@ func describeQuotas(s *session.Session) (all []quotaInfo, err error) {
 
 // quotaChangeOptions holds the flags of the commands that change quotas.
 type quotaChangeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	dryRun bool
 }
 
@@ -300,6 +301,6 @@ func (o *quotaChangeOptions) run(
 			Name: formatEntity(entity), Result: result, Err: session.BrokerError(r.Err, r.ErrMessage),
 		})
 	}
-	return session.ReportChanges(a, s, "quota-"+cmd.Name(), "change the quotas of", "", all,
+	return remote.ReportChanges(a, s, "quota-"+cmd.Name(), "change the quotas of", "", all,
 		session.NeedsCluster(acl.AlterConfigs))
 }

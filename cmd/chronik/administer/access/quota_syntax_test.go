@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
+	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
 func TestQuotaWords(t *testing.T) {

@@ -15,10 +15,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/acltext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/acltext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // UserCommand returns `chronik user` with its subcommands.
@@ -62,7 +63,7 @@ type userTotals struct {
 }
 
 func newUserListCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "list [USER...]",
 		Short: "List users that have SCRAM credentials",
@@ -133,8 +134,8 @@ func describeUsers(s *session.Session, names ...string) (all []userInfo, err err
 }
 
 // completeUsers offers the names of users that have SCRAM credentials.
-func completeUsers(o *session.ClientOptions) session.CompletionFunc {
-	return session.Complete(o, func(s *session.Session) ([]string, error) {
+func completeUsers(o *remote.ClientOptions) remote.CompletionFunc {
+	return remote.Complete(o, func(s *session.Session) ([]string, error) {
 		all, err := s.Admin.DescribeUserSCRAMs(s.Ctx)
 		var names []string
 		for _, u := range all.Sorted() {
@@ -145,7 +146,7 @@ func completeUsers(o *session.ClientOptions) session.CompletionFunc {
 }
 
 type userRemoveOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	yes bool
 }
 
@@ -233,5 +234,5 @@ func alterUsers(
 	for _, name := range slices.Sorted(maps.Keys(failed)) {
 		all = append(all, session.Change{Name: name, Result: success.Result, Phrase: success.Phrase, Err: failed[name]})
 	}
-	return session.ReportChanges(a, s, kind, "change", "user", all, session.NeedsCluster(acl.Alter))
+	return remote.ReportChanges(a, s, kind, "change", "user", all, session.NeedsCluster(acl.Alter))
 }

@@ -12,15 +12,16 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/sasl"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/textfile"
 	"chronik.dev/chronik/internal/vfs"
 )
 
 type userSetOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	file       string
 	mechanisms []string
 	iterations int32
@@ -43,7 +44,7 @@ Use 'chronik acl allow NAME ...' to grant the user access.`,
   chronik user set alice --mechanism SCRAM-SHA-512 --iterations 16384`,
 		Args:              cobra.ExactArgs(1),
 		RunE:              func(cmd *cobra.Command, args []string) error { return o.run(a, cmd, args[0]) },
-		ValidArgsFunction: session.FirstArgOnly(completeUsers(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(completeUsers(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.file, "password-file", "", "read the password from `FILE`")

@@ -11,15 +11,16 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/administer/newnode"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 // addNodeOptions holds the flags of `cluster add-node`.
 type addNodeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	newnode.Options
 }
 

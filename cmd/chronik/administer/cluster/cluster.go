@@ -10,11 +10,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/newnode"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // Command returns `chronik cluster` with its subcommands.
@@ -54,7 +55,7 @@ type clusterTotals struct {
 }
 
 func newDescribeCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "describe",
 		Short: "List the brokers with their addresses, replicas and versions",

@@ -13,17 +13,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/reassign"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/reassign"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 func newDrainCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var fewer bool
 	var throttle reassign.Rate
 	cmd := &cobra.Command{
@@ -60,7 +61,7 @@ A rolling restart needs no drain: a node transfers leadership when it receives S
 	o.AddFlags(cmd)
 	cmd.Flags().BoolVar(&fewer, "fewer-replicas", false,
 		"reduce the replication factor of partitions for which too few nodes remain")
-	throttle.AddFlag(cmd.Flags())
+	remote.ThrottleFlag(cmd.Flags(), &throttle)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
@@ -84,9 +85,9 @@ func drainNode(a *output.App, s *session.Session, node int32, fewer bool, thrott
 		cause := s.RequestError(fmt.Sprintf("cordon node %d", node), cordonErr, session.NeedsCluster(acl.AlterConfigs))
 		fmt.Fprintf(a.Err, "warning: %v\nwarning: drain node %d again if it gets replicas of new topics\n", cause, node)
 	}
-	_, err = reassign.Apply(a, s, st, plan, throttle)
+	_, err = remote.ApplyPlan(a, s, st, plan, throttle)
 	if cordonErr == nil {
-		reassign.Notef(a, "node %d is cordoned and gets no new replicas; to use it again: %s", node,
+		remote.Notef(a, "node %d is cordoned and gets no new replicas; to use it again: %s", node,
 			reassign.UncordonCommand(node))
 	}
 	if err != nil {
@@ -100,7 +101,8 @@ func drainNode(a *output.App, s *session.Session, node int32, fewer bool, thrott
 // printStranded says what the removal of a node does to the hidden topics, which a drain does not move.
 func printStranded(a *output.App, s *session.Session, node int32) {
 	outlook := dataloss.PreviewNodeRemoval(s, node)
-	if outlook.Print(a); len(outlook.Remains) > 0 {
+	remote.PrintOutlook(a, outlook)
+	if len(outlook.Remains) > 0 {
 		fmt.Fprintf(a.Err, "a drain does not move deleted topics or unfinished restores; to move one, undelete it or "+
 			"finish its restore, and then drain node %d\n", node)
 	}
@@ -174,7 +176,7 @@ func rejectShrinkWhileDown(s *session.Session, meta *kadm.Metadata, node int32, 
 }
 
 func newRemoveNodeCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var yes, force bool
 	cmd := &cobra.Command{
 		Use:   "remove-node NODE",
@@ -206,7 +208,7 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 				if err == nil {
 					defer warnAboutDefaultReplication(a, s, node)
 				}
-				return session.ReportChanges(a, s, "cluster-remove-node", "unregister", "node",
+				return remote.ReportChanges(a, s, "cluster-remove-node", "unregister", "node",
 					[]session.Change{{Name: args[0], Result: "is forgotten", Phrase: "is unregistered", Err: err}})
 			})(cmd, args)
 		},
@@ -220,7 +222,7 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 
 // printRemovalEffects tells the operator what becomes of the node's hidden topics, and whether a node that is still
 // running may be stopped. It only informs, so a failure is left for the removal to report.
-func printRemovalEffects(ctx context.Context, a *output.App, o *session.ClientOptions, node int32) {
+func printRemovalEffects(ctx context.Context, a *output.App, o *remote.ClientOptions, node int32) {
 	s, err := o.Connect(ctx)
 	if err == nil {
 		defer s.Close()
@@ -230,7 +232,7 @@ func printRemovalEffects(ctx context.Context, a *output.App, o *session.ClientOp
 		}
 		var assessment *health.StopAssessment
 		if assessment, err = assessStop(s, []string{strconv.Itoa(int(node))}, nil); err == nil {
-			err = assessment.WriteText(a.WithSuggestions(a.Err))
+			err = remote.WriteLines(a.WithSuggestions(a.Err), assessment.Lines())
 		}
 	}
 	if err != nil {

@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // featureRow is one feature in the output of `cluster features`.
@@ -32,7 +32,7 @@ type featureTotals struct {
 }
 
 func newFeaturesCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "features",
 		Short: "Show feature levels, finalized and available",
@@ -82,7 +82,7 @@ can still downgrade.`,
 // describeFeatures returns the features that a broker supports, with the levels that the cluster has finalized.
 func describeFeatures(s *session.Session) ([]featureRow, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "chronik", kafkatext.SoftwareVersion()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = "chronik", remote.SoftwareVersion()
 	resp, err := req.RequestWith(s.Ctx, s.Client)
 	if err != nil {
 		return nil, s.RequestError("read the features", err)
@@ -103,7 +103,7 @@ func describeFeatures(s *session.Session) ([]featureRow, error) {
 
 func newFinalizeCommand(a *output.App) *cobra.Command {
 	o := &struct {
-		session.ClientOptions
+		remote.ClientOptions
 		downgrade bool
 	}{}
 	cmd := &cobra.Command{
@@ -127,7 +127,7 @@ update is rejected, none is applied.`,
 			}
 			if len(updates) == 0 {
 				fmt.Fprintln(a.Err, "Nothing to do: the features are already at these levels.")
-				return session.ReportChanges(a, s, "cluster-finalize", "change", "feature", nil)
+				return remote.ReportChanges(a, s, "cluster-finalize", "change", "feature", nil)
 			}
 			req := kmsg.NewPtrUpdateFeaturesRequest()
 			req.FeatureUpdates = updates
@@ -144,7 +144,7 @@ update is rejected, none is applied.`,
 					Name: u.Feature, Result: fmt.Sprintf("is at level %d", u.MaxVersionLevel),
 				})
 			}
-			return session.ReportChanges(a, s, "cluster-finalize", "change", "feature", done)
+			return remote.ReportChanges(a, s, "cluster-finalize", "change", "feature", done)
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}

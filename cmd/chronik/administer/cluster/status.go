@@ -3,14 +3,16 @@ package cluster
 import (
 	"context"
 	"errors"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 
 // statusOptions holds the flags of `cluster status`.
 type statusOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	without, except []string
 	wait            time.Duration
 }
@@ -103,7 +105,7 @@ func (o *statusOptions) query(ctx context.Context, a *output.App) answer {
 		return answer{summary: err.Error(), err: err}
 	}
 	result := answer{summary: "the cluster is " + status.Verdict, print: func() error {
-		return output.PrintDocument(a, "cluster-status", status, (*health.Status).WriteText)
+		return output.PrintDocument(a, "cluster-status", status, remote.WriteStatus)
 	}}
 	if status.Verdict != health.Healthy {
 		result.err = output.Errorf(output.ExitFailed,
@@ -118,7 +120,8 @@ func queryStop(a *output.App, s *session.Session, targets, except []string) answ
 		return answer{summary: err.Error(), err: err}
 	}
 	result := answer{summary: assessment.Summary(), print: func() error {
-		return output.PrintDocument(a, "cluster-status-without", assessment, (*health.StopAssessment).WriteText)
+		return output.PrintDocument(a, "cluster-status-without", assessment,
+			func(v *health.StopAssessment, w io.Writer) error { return remote.WriteLines(w, v.Lines()) })
 	}}
 	if !assessment.Safe {
 		result.err = &output.ExitError{Code: output.ExitRefused} // the assessment is the message

@@ -10,17 +10,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/reassign"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/reassign"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 const metadataLog = "__cluster_metadata" // Kafka's name for the metadata log
 
 func newTransferCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	from := int32(-1)
 	cmd := &cobra.Command{
 		Use:   "transfer-leader NODE [TOPIC-PARTITION...]",
@@ -79,7 +80,7 @@ func transferController(a *output.App, s *session.Session, node int32) error {
 	}
 	if meta.Controller == node {
 		c.Detail = "no change"
-		return session.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
+		return remote.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
 			[]session.Change{c})
 	}
 	// Kafka's protocol has no request for this. chronik treats a reassignment of the metadata log as a leadership
@@ -99,7 +100,7 @@ func transferController(a *output.App, s *session.Session, node int32) error {
 	if meta.Controller >= 0 {
 		c.Detail = "previously node " + output.JoinIDs([]int32{meta.Controller})
 	}
-	return session.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
+	return remote.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
 		[]session.Change{c})
 }
 
@@ -163,7 +164,7 @@ func transferPartitions(a *output.App, s *session.Session, node, from int32, set
 		_, err := fmt.Fprintf(a.Out, "node %d leads no partition that has node %d in its ISR\n", from, node)
 		return err
 	}
-	return session.ReportChanges(a, s, "cluster-transfer-leader", "change the leader of", "partition", all)
+	return remote.ReportChanges(a, s, "cluster-transfer-leader", "change the leader of", "partition", all)
 }
 
 // reorderAndElect reorders the replicas of partitions and elects the preferred ones. It records the errors of

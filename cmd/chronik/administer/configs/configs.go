@@ -10,10 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/alter"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 // Command returns `chronik config` with its subcommands, including show.
@@ -57,17 +59,17 @@ func parseTarget(args []string) (settings.Target, []string, error) {
 }
 
 // completeTarget offers the entity type, then its name, then keys.
-func completeTarget(o *session.ClientOptions) session.CompletionFunc {
+func completeTarget(o *remote.ClientOptions) remote.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		switch {
 		case len(args) == 0:
 			return []cobra.Completion{"topic", "group", "broker", "cluster"}, cobra.ShellCompDirectiveNoFileComp
 		case len(args) == 1 && args[0] == "topic":
-			return session.CompleteTopics(o)(cmd, nil, toComplete)
+			return remote.CompleteTopics(o)(cmd, nil, toComplete)
 		case len(args) == 1 && args[0] == "group":
-			return session.CompleteGroups(o)(cmd, nil, toComplete)
+			return remote.CompleteGroups(o)(cmd, nil, toComplete)
 		case len(args) == 1 && args[0] == "broker":
-			return session.Complete(o, listBrokerIDs)(cmd, nil, toComplete)
+			return remote.Complete(o, listBrokerIDs)(cmd, nil, toComplete)
 		}
 		keys := config.BrokerKeys()
 		switch args[0] {
@@ -76,7 +78,7 @@ func completeTarget(o *session.ClientOptions) session.CompletionFunc {
 		case "group":
 			keys = config.GroupKeys()
 		}
-		return settings.KeysWithPrefix(keys, toComplete), cobra.ShellCompDirectiveNoFileComp |
+		return alter.KeysWithPrefix(keys, toComplete), cobra.ShellCompDirectiveNoFileComp |
 			cobra.ShellCompDirectiveNoSpace
 	}
 }

@@ -7,14 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 type describeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	changed, doc bool
 }
 

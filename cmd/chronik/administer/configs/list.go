@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 // override is one row of `config list`.
@@ -21,7 +22,7 @@ type override struct {
 }
 
 func newListCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var start, internal bool
 	cmd := &cobra.Command{
 		Use:   "list [topic | broker | cluster]",

@@ -3,21 +3,20 @@ package configs
 import (
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/alter"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 )
 
 func newSetCommand(a *output.App) *cobra.Command {
-	o := &settings.AlterOptions{Review: dataloss.ReviewSettings}
+	o := &alter.Options{Review: alter.ReviewSettings}
 	cmd := &cobra.Command{
 		Use:   "set " + targetUsage + " KEY=VALUE...",
 		Short: "Change settings without a restart",
 		Long: `Override settings of a topic, a group, a broker or the cluster. The change is atomic, and other
 settings keep their values. Read-only settings, which a broker reads only at startup, are rejected.
 
-` + dataloss.RetentionHelp,
+` + alter.RetentionHelp,
 		Example: `  chronik config set topic orders retention.ms=36h segment.bytes=16777216
   chronik config set cluster log.retention.ms=7d --dry-run`,
 		Args: cobra.MinimumNArgs(2),
@@ -39,14 +38,14 @@ settings keep their values. Read-only settings, which a broker reads only at sta
 }
 
 func newUnsetCommand(a *output.App) *cobra.Command {
-	o := &settings.AlterOptions{Review: dataloss.ReviewSettings}
+	o := &alter.Options{Review: alter.ReviewSettings}
 	cmd := &cobra.Command{
 		Use:   "unset " + targetUsage + " KEY...",
 		Short: "Remove overrides of settings",
 		Long: `Remove overrides from a topic, a group, a broker or the cluster, so that the value with the next
 lower precedence applies. It is not an error if a key has no override.
 
-` + dataloss.RetentionHelp,
+` + alter.RetentionHelp,
 		Example: `  chronik config unset topic orders retention.ms
   chronik config unset cluster log.retention.ms`,
 		Args: cobra.MinimumNArgs(2),

@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
 	"chronik.dev/chronik/cmd/chronik/bundle"
 	"chronik.dev/chronik/cmd/chronik/contexts"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 	"chronik.dev/chronik/tui/live"
 )
 

@@ -13,11 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -25,7 +26,7 @@ import (
 type Doctor struct {
 	app          *output.App
 	cmd          *cobra.Command
-	client       session.ClientOptions
+	client       remote.ClientOptions
 	admin        contexts.Settings // the flags for admin endpoints
 	certificates certificateObserver
 }
@@ -135,7 +136,7 @@ func (r *Report) addConditions(all []condition.Condition) {
 
 // WriteText writes the status, followed by the warnings.
 func (r *Report) WriteText(w io.Writer) error {
-	if err := r.statusWithoutWarnings().WriteText(w); err != nil {
+	if err := remote.WriteStatus(r.statusWithoutWarnings(), w); err != nil {
 		return err
 	}
 	lines := []string{""}

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/health"
 )
 
 func TestGroupWarnings(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"chronik.dev/chronik/cmd/chronik/administer/grouplag"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/grouplag"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 

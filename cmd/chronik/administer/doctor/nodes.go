@@ -13,8 +13,8 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // concurrency limits the nodes or groups that are examined at a time.

@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -23,7 +24,7 @@ import (
 const undoClause = "; this can be undone only in a chronik cluster whose chronik.undelete.ms is not 0"
 
 type deleteOffsetsOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	topics      []string
 	yes, dryRun bool
 }
@@ -43,7 +44,7 @@ pass --yes.`,
   chronik group delete-offsets billing --topic orders:0,2 --topic refunds --yes`,
 		Args:              cobra.ExactArgs(1),
 		RunE:              o.WithSession(func(s *session.Session, args []string) error { return o.run(a, s, args[0]) }),
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteGroups(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteGroups(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringArrayVar(&o.topics, "topic", nil,
@@ -52,7 +53,7 @@ pass --yes.`,
 	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be deleted without deleting it")
 	// These fail only if the flag does not exist.
 	_ = cmd.MarkFlagRequired("topic")
-	_ = cmd.RegisterFlagCompletionFunc("topic", session.CompleteTopics(&o.ClientOptions))
+	_ = cmd.RegisterFlagCompletionFunc("topic", remote.CompleteTopics(&o.ClientOptions))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
@@ -99,7 +100,7 @@ func (o *deleteOffsetsOptions) run(a *output.App, s *session.Session, group stri
 		}
 		all = append(all, c)
 	}
-	return session.ReportChanges(a, s, "group-delete-offsets", "delete", "offset of", all, needs...)
+	return remote.ReportChanges(a, s, "group-delete-offsets", "delete", "offset of", all, needs...)
 }
 
 // selectOffsets returns the committed offsets that --topic names, and their partitions.

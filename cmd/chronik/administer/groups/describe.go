@@ -8,15 +8,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/lag"
-	"chronik.dev/chronik/cmd/chronik/administer/grouplag"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/grouplag"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 type describeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	window time.Duration
 }
 
@@ -45,7 +46,7 @@ partition is stalled, that one partition gets most of the records, or that the g
 			run := func(s *session.Session, _ []string) error { return o.run(cmd.Context(), a, s, names) }
 			return o.WithSession(run)(cmd, names)
 		},
-		ValidArgsFunction: session.CompleteGroups(&o.ClientOptions),
+		ValidArgsFunction: remote.CompleteGroups(&o.ClientOptions),
 	}
 	usage.DurationFlag(cmd.Flags(), &o.window, "for", 0, "watch the offsets for `DURATION` to find the cause of the lag")
 	o.AddFlags(cmd)
@@ -59,7 +60,7 @@ func (o *describeOptions) run(ctx context.Context, a *output.App, s *session.Ses
 		return err
 	}
 	p := a.NewPrinter("group-describe", output.Prose[*groupstate.Group, groupTotals]{
-		Each: (*groupstate.Group).WriteText,
+		Each: writeGroup,
 		End:  func(groupTotals, io.Writer) error { return nil },
 	})
 	for _, name := range names {

@@ -8,11 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // exportedOffset is one committed offset in an export.
@@ -33,7 +34,7 @@ type exportTotals struct {
 const exportKind = "group-export"
 
 func newExportCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "export [GROUP...]",
 		Short: "Export committed offsets to stdout",
@@ -62,7 +63,7 @@ are skipped with a warning.`,
 			}
 			return exportOffsets(a, s, args, listed)
 		},
-		ValidArgsFunction: session.CompleteGroups(o),
+		ValidArgsFunction: remote.CompleteGroups(o),
 	}
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
@@ -115,7 +116,7 @@ func exportOffsets(a *output.App, s *session.Session, groups []string, listed bo
 
 func newImportCommand(a *output.App) *cobra.Command {
 	o := &struct {
-		session.ClientOptions
+		remote.ClientOptions
 		apply bool
 		group string
 	}{}
@@ -154,7 +155,7 @@ line must be complete, and a partition may appear only once per group.`,
 	cmd.Flags().BoolVar(&o.apply, "apply", false, "commit the offsets instead of only showing the plan")
 	cmd.Flags().StringVarP(&o.group, "group", "g", "", "`GROUP` to use for a table that has no group column")
 	// This fails only if the flag does not exist.
-	_ = cmd.RegisterFlagCompletionFunc("group", session.CompleteGroups(&o.ClientOptions))
+	_ = cmd.RegisterFlagCompletionFunc("group", remote.CompleteGroups(&o.ClientOptions))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)

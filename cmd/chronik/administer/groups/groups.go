@@ -13,11 +13,12 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // Command returns `chronik group` with its subcommands.
@@ -51,7 +52,7 @@ type groupTotals struct {
 }
 
 type listOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	lag      bool
 	states   []string
 	protocol string
@@ -161,7 +162,7 @@ func checkAllGroupsListed(s *session.Session) error {
 
 func newDeleteCommand(a *output.App) *cobra.Command {
 	o := &struct {
-		session.ClientOptions
+		remote.ClientOptions
 		yes bool
 	}{}
 	cmd := &cobra.Command{
@@ -208,10 +209,10 @@ pass --yes.`,
 					Err: session.BrokerError(r.Err, r.ErrMessage),
 				})
 			}
-			return session.ReportChanges(a, s, "group-delete", "delete", "group", all,
+			return remote.ReportChanges(a, s, "group-delete", "delete", "group", all,
 				session.Needs(acl.Group, acl.Delete, args...)...)
 		}),
-		ValidArgsFunction: session.CompleteGroups(&o.ClientOptions),
+		ValidArgsFunction: remote.CompleteGroups(&o.ClientOptions),
 	}
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
 	o.AddFlags(cmd)

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/textfile"
 )
 

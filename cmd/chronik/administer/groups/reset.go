@@ -15,11 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // offsetChange is one committed offset to be set.
@@ -47,7 +48,7 @@ type offsetChangeTotals struct {
 }
 
 type resetOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	topics       []string
 	all, create  bool
 	to           string
@@ -65,7 +66,7 @@ the command only shows the plan. The group must have no active members (exit cod
 commits would overwrite the new offsets. An offset that is out of range for its partition is
 rejected.
 
-POSITION is ` + session.PositionHelp + `.
+POSITION is ` + remote.PositionHelp + `.
 
 --by N shifts each committed offset by N records, backwards if N is negative, and stops at the start
 or the end of the partition.`,
@@ -77,7 +78,7 @@ or the end of the partition.`,
 			o.hasBy = cmd.Flags().Changed("by")
 			return o.run(a, cmd, args[0])
 		},
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteGroups(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteGroups(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringArrayVar(&o.topics, "topic", nil, "`TOPIC` to reset, or TOPIC:0,2 for some of its partitions; repeatable")
@@ -91,7 +92,7 @@ or the end of the partition.`,
 	cmd.MarkFlagsOneRequired("topic", "all-topics")
 	cmd.MarkFlagsMutuallyExclusive("topic", "all-topics")
 	// This fails only if the flag does not exist.
-	_ = cmd.RegisterFlagCompletionFunc("topic", session.CompleteTopics(&o.ClientOptions))
+	_ = cmd.RegisterFlagCompletionFunc("topic", remote.CompleteTopics(&o.ClientOptions))
 	_ = cmd.RegisterFlagCompletionFunc("to", cobra.FixedCompletions([]string{"beginning", "end"},
 		cobra.ShellCompDirectiveNoFileComp))
 	o.AddFlags(cmd)
@@ -103,7 +104,7 @@ func (o *resetOptions) run(a *output.App, cmd *cobra.Command, group string) erro
 	position := session.EndPosition()
 	var err error
 	if !o.hasBy {
-		if position, err = session.ParsePosition("--to", o.to, time.Now()); err != nil {
+		if position, err = remote.ParsePosition("--to", o.to, time.Now()); err != nil {
 			return err
 		}
 	}

@@ -15,16 +15,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/groupstate"
 	"chronik.dev/chronik/cmd/chronik/administer/recordtext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 type consumeOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	filterOptions
 	from, until, group, format, isolation string
 	partitions                            []int32
@@ -52,7 +53,7 @@ records until --count, --until, --until-end, --timeout or Ctrl-C stops it. With 
 that consumer group, starts at the group's committed offsets, and commits the offset of each record after
 printing it. Without --group it commits nothing.
 
---from and --until are ` + session.PositionHelp + `.
+--from and --until are ` + remote.PositionHelp + `.
 A time stands for the first record at or after that time. --until stops each partition before that
 position, or at its present end if that comes first.
 
@@ -76,7 +77,7 @@ be combined with --group.
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return o.run(a, cmd, args[0]) },
 
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteTopics(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteTopics(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.from, "from", "beginning",
@@ -94,7 +95,7 @@ be combined with --group.
 	f.StringVar(&o.isolation, "isolation", "committed", "isolation `LEVEL`: committed (read_committed) skips records "+
 		"of open and aborted transactions; uncommitted (read_uncommitted) includes them")
 	// This fails only if the flag does not exist.
-	_ = cmd.RegisterFlagCompletionFunc("group", session.CompleteGroups(&o.ClientOptions))
+	_ = cmd.RegisterFlagCompletionFunc("group", remote.CompleteGroups(&o.ClientOptions))
 	for name, values := range map[string][]cobra.Completion{
 		"from": {"beginning", "end"}, "until": {"end"}, "format": {"json", "raw"},
 		"isolation": {"committed", "uncommitted"},
@@ -111,7 +112,7 @@ be combined with --group.
 
 func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) error {
 	if cmd.Flags().Changed("until") && o.until == "" {
-		return usage.Errorf("--until is empty; use %s", session.PositionHelp)
+		return usage.Errorf("--until is empty; use %s", remote.PositionHelp)
 	}
 	position, format, err := o.validate()
 	if err != nil {
@@ -173,10 +174,10 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 
 func (o *consumeOptions) validate() (session.Position, *recordtext.Format, error) {
 	now := time.Now()
-	position, err := session.ParsePosition("--from", o.from, now)
+	position, err := remote.ParsePosition("--from", o.from, now)
 	if err == nil && o.until != "" {
 		o.untilEnd = true
-		if o.end, err = session.ParsePosition("--until", o.until, now); err == nil && o.end.IsBefore(position) {
+		if o.end, err = remote.ParsePosition("--until", o.until, now); err == nil && o.end.IsBefore(position) {
 			err = usage.Errorf("--until %s is before --from %s", o.until, o.from)
 		}
 	}

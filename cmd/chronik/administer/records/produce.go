@@ -14,14 +14,15 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/cmd/chronik/administer/recordtext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 type produceOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	file, format, separator, null, key      string
 	acks, compression                       string
 	partition                               int32
@@ -63,7 +64,7 @@ with length prefixes.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return o.run(a, cmd, args[0], args[1:])
 		},
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteTopics(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteTopics(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringVarP(&o.file, "file", "f", "", "read `FILE` instead of stdin")

@@ -9,8 +9,8 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/cmd/chronik/administer/recordtext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // produceSummary is the output of `produce`.

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/cmd/chronik/administer/recordtext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // producer sends records and counts the outcome of each.

@@ -12,9 +12,9 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/tui/live"
 )
 

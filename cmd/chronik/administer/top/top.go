@@ -17,7 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
@@ -31,7 +31,7 @@ const onceWidth = 100 // columns, if the output is not a terminal
 type topOptions struct {
 	admin, screen, record, play string
 	once, ascii                 bool
-	client                      session.ClientOptions
+	client                      remote.ClientOptions
 	access                      adminapi.Access
 }
 

@@ -9,15 +9,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/alter"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 type createOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	partitions  int32
 	replicas    int16
 	configs     []string
@@ -49,7 +50,7 @@ lists.`,
 	f.BoolVar(&o.ifNotExists, "if-not-exists", false, "succeed if the topic already exists, and leave it unchanged")
 	f.BoolVar(&o.dryRun, "dry-run", false, "validate the request without creating anything")
 	// This fails only if the flag does not exist.
-	_ = cmd.RegisterFlagCompletionFunc("set", settings.CompleteTopicKeys)
+	_ = cmd.RegisterFlagCompletionFunc("set", alter.CompleteTopicKeys)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
@@ -62,7 +63,7 @@ func (o *createOptions) run(a *output.App, cmd *cobra.Command, names []string) e
 	if o.replicas == 0 || o.replicas < -1 {
 		return usage.Errorf("--replication-factor %d: a partition needs at least one replica", o.replicas)
 	}
-	pairs, err := settings.ParsePairs(o.configs)
+	pairs, err := alter.ParsePairs(o.configs)
 	if err != nil {
 		return err
 	}
@@ -103,12 +104,12 @@ func (o *createOptions) run(a *output.App, cmd *cobra.Command, names []string) e
 		}
 		all = append(all, c)
 	}
-	return session.ReportChanges(a, s, "topic-create", "create", "topic", all,
+	return remote.ReportChanges(a, s, "topic-create", "create", "topic", all,
 		session.Needs(acl.Topic, acl.Create, names...)...)
 }
 
 func newAlterCommand(a *output.App) *cobra.Command {
-	o := &settings.AlterOptions{Review: dataloss.ReviewSettings}
+	o := &alter.Options{Review: alter.ReviewSettings}
 	cmd := &cobra.Command{
 		Use:   "alter TOPIC",
 		Short: "Change a topic's settings",
@@ -116,7 +117,7 @@ func newAlterCommand(a *output.App) *cobra.Command {
 broker's value applies again. The change is atomic. To add partitions, use 'chronik topic
 add-partitions'.
 
-` + dataloss.RetentionHelp,
+` + alter.RetentionHelp,
 		Example: `  chronik topic alter orders --set retention.ms=36h --unset segment.bytes`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -126,19 +127,19 @@ add-partitions'.
 			}
 			return o.Run(a, cmd, "topic-alter", settings.Target{Kind: settings.Topic, Name: args[0]})
 		},
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteTopics(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteTopics(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringArrayVarP(&o.Set, "set", "s", nil, "override a topic setting, as `KEY=VALUE`; repeatable")
 	f.StringArrayVarP(&o.Unset, "unset", "u", nil, "remove the override of `KEY`; repeatable")
-	_ = cmd.RegisterFlagCompletionFunc("set", settings.CompleteTopicKeys)
-	_ = cmd.RegisterFlagCompletionFunc("unset", settings.CompleteTopicKeys)
+	_ = cmd.RegisterFlagCompletionFunc("set", alter.CompleteTopicKeys)
+	_ = cmd.RegisterFlagCompletionFunc("unset", alter.CompleteTopicKeys)
 	o.AddAlterFlags(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
 type addPartitionsOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	to, by int
 	dryRun bool
 }
@@ -157,7 +158,7 @@ across the change.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return o.run(a, cmd, args[0])
 		},
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteTopics(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteTopics(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.to, "to", 0, "increase the number of partitions to `N`")
@@ -206,7 +207,7 @@ func (o *addPartitionsOptions) run(a *output.App, cmd *cobra.Command, topic stri
 		a.Hint("keys are now distributed over the new number of partitions; consumers discover the new partitions at " +
 			"their next metadata refresh")
 	}
-	return session.ReportChanges(a, s, "topic-add-partitions", "add partitions to", "topic",
+	return remote.ReportChanges(a, s, "topic-add-partitions", "add partitions to", "topic",
 		[]session.Change{
 			{
 				Name: topic, Result: result, Detail: fmt.Sprintf("had %d", current),

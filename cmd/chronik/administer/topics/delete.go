@@ -13,16 +13,17 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 type deleteOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	yes, ifExists, dryRun, purge bool
 }
 
@@ -46,7 +47,7 @@ The command shows what it will delete, which groups have not read it, and the ti
   chronik topic delete orders --purge`,
 		Args:              cobra.MinimumNArgs(1),
 		RunE:              o.WithSession(func(s *session.Session, args []string) error { return o.run(a, s, args) }),
-		ValidArgsFunction: session.CompleteTopics(&o.ClientOptions),
+		ValidArgsFunction: remote.CompleteTopics(&o.ClientOptions),
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
@@ -79,7 +80,7 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 		present = append(present, name)
 	}
 	if len(present) == 0 {
-		return session.ReportChanges(a, s, "topic-delete", "delete", "topic", all,
+		return remote.ReportChanges(a, s, "topic-delete", "delete", "topic", all,
 			session.Needs(acl.Topic, acl.Delete, present...)...)
 	}
 	infos, err := describeTopics(s, present)
@@ -87,7 +88,7 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 		return err
 	}
 	outlook, mayUndelete := dataloss.Preview(s, operation.Delete, present...), s.MayOnCluster(kmsg.ACLOperationAlter)
-	outlook.Print(a)
+	remote.PrintOutlook(a, outlook)
 	err = o.confirm(a, s, infos, func(t *topicInfo) string { return undoClause(outlook, t) })
 	if err == nil && !o.yes && !o.dryRun {
 		err = checkStillKept(s, outlook)
@@ -116,7 +117,7 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 		}
 		all = append(all, change)
 	}
-	return session.ReportChanges(a, s, "topic-delete", "delete", "topic", all,
+	return remote.ReportChanges(a, s, "topic-delete", "delete", "topic", all,
 		session.Needs(acl.Topic, acl.Delete, present...)...)
 }
 

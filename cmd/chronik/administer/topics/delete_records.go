@@ -16,16 +16,17 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 )
 
 type deleteRecordsOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	before      string
 	partitions  []int32
 	yes, dryRun bool
@@ -53,7 +54,7 @@ func newDeleteRecordsCommand(a *output.App) *cobra.Command {
 		Long: `Permanently delete the records before a position, on every replica, by advancing the log start
 offset of each partition. The record at the position stays, and so do all offsets.
 
-POSITION is ` + session.PositionHelp + `.
+POSITION is ` + remote.PositionHelp + `.
 A time stands for the first record at or after that time, so no newer record is deleted.
 
 The command shows what it will delete and which groups have not read it, and asks you to type the
@@ -64,7 +65,7 @@ code 7).`,
   chronik topic delete-records orders --before end --yes`,
 		Args:              cobra.ExactArgs(1),
 		RunE:              func(cmd *cobra.Command, args []string) error { return o.run(a, cmd, args[0]) },
-		ValidArgsFunction: session.FirstArgOnly(session.CompleteTopics(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(remote.CompleteTopics(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.before, "before", "", "delete the records before `POSITION`")
@@ -81,7 +82,7 @@ code 7).`,
 }
 
 func (o *deleteRecordsOptions) run(a *output.App, cmd *cobra.Command, topic string) error {
-	position, err := session.ParsePosition("--before", o.before, time.Now())
+	position, err := remote.ParsePosition("--before", o.before, time.Now())
 	if err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func (o *deleteRecordsOptions) run(a *output.App, cmd *cobra.Command, topic stri
 	sum := deletedTotals{DryRun: o.dryRun, Loss: dataloss.Assess(s, ranges)}
 	var failures map[int32]error
 	if len(ranges) > 0 {
-		dataloss.Preview(s, operation.Trim, topic).Print(a)
+		remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, topic))
 		consequence := fmt.Sprintf("this deletes %s of %s (%s)%s", output.Pluralize(sum.Loss.Records, "record"), topic,
 			describeRanges(ranges), sum.Loss.ReadersClause(topic))
 		if !o.yes && !o.dryRun {

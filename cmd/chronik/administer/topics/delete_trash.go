@@ -10,10 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -97,7 +98,7 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 		}
 		all = append(all, change)
 	}
-	dataloss.Preview(s, operation.Purge, names...).Print(a)
+	remote.PrintOutlook(a, dataloss.Preview(s, operation.Purge, names...))
 	clause := func(t *topicInfo) string { return others[t.Topic] + cannotBeUndone }
 	if err := o.confirmPurge(a, s, all, visible, clause); err != nil {
 		return err
@@ -108,7 +109,7 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 			return err
 		}
 	}
-	return session.ReportChanges(a, s, "topic-delete", "delete", "topic", all)
+	return remote.ReportChanges(a, s, "topic-delete", "delete", "topic", all)
 }
 
 // confirmPurge asks for confirmation for the visible topics, and for the names that only hidden topics have.

@@ -10,11 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
-	"chronik.dev/chronik/cmd/chronik/administer/settings"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/client/settings"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -48,7 +49,7 @@ type describedTotals struct {
 }
 
 func newDescribeCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "describe TOPIC...",
 		Short: "Show a topic's partitions, offsets, sizes and settings",
@@ -76,7 +77,7 @@ so it includes records that were removed by compaction or aborted.`,
 			}
 			return p.Close(sum)
 		}),
-		ValidArgsFunction: session.CompleteTopics(o),
+		ValidArgsFunction: remote.CompleteTopics(o),
 	}
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)

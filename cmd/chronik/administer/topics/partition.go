@@ -17,12 +17,13 @@ import (
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -40,7 +41,7 @@ func PartitionCommand(a *output.App) *cobra.Command {
 }
 
 func newElectCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var unclean, yes bool
 	cmd := &cobra.Command{
 		Use:   "elect [TOPIC-PARTITION...]",
@@ -168,7 +169,7 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 		}
 	}
 	names := slices.Sorted(maps.Keys(set))
-	dataloss.Preview(s, operation.Trim, names...).Print(a)
+	remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, names...))
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
 		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
 			return fmt.Errorf("%w\nNothing was changed. To do it: %s --yes", err, command)
@@ -233,7 +234,7 @@ func reportElections(
 		_, err := fmt.Fprintln(a.Out, "no partition needs an election")
 		return err
 	}
-	return session.ReportChanges(a, s, "partition-elect", "elect a leader for", "partition", all)
+	return remote.ReportChanges(a, s, "partition-elect", "elect a leader for", "partition", all)
 }
 
 // describeHolders says who has the acknowledged records of a leaderless partition. The ISR is empty if its last member

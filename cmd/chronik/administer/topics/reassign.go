@@ -10,11 +10,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/reassign"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/reassign"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -32,7 +33,7 @@ func newReassignCommand(a *output.App) *cobra.Command {
 
 // reassignPlanOptions holds the flags of `partition reassign plan`.
 type reassignPlanOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	onto     []int32
 	topics   []string
 	replicas int
@@ -125,7 +126,7 @@ type planTotals struct {
 }
 
 func (o *reassignPlanOptions) printPlan(a *output.App, s *session.Session, plan reassign.Plan) error {
-	p := a.NewPrinter(reassign.PlanKind, &output.Tabular[planRow, planTotals]{
+	p := a.NewPrinter(planKind, &output.Tabular[planRow, planTotals]{
 		Headers: []string{"partition", "replicas", "planned", "transfer"},
 		Row: func(m planRow) []string {
 			return []string{
@@ -166,7 +167,7 @@ func (o *reassignPlanOptions) printPlan(a *output.App, s *session.Session, plan 
 
 // reassignApplyOptions holds the flags of `partition reassign apply`.
 type reassignApplyOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	throttle reassign.Rate
 	rollback string
 }
@@ -191,7 +192,7 @@ when the reassignment is over; on Apache Kafka, run 'chronik partition reassign 
   chronik partition reassign apply plan.json --throttle 50MiB/s`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			plan, err := reassign.ReadPlan(args[0])
+			plan, err := readPlan(args[0])
 			if err != nil {
 				return err
 			}
@@ -200,7 +201,7 @@ when the reassignment is over; on Apache Kafka, run 'chronik partition reassign 
 			})(cmd, args)
 		},
 	}
-	o.throttle.AddFlag(cmd.Flags())
+	remote.ThrottleFlag(cmd.Flags(), &o.throttle)
 	cmd.Flags().StringVar(&o.rollback, "rollback", "",
 		"write the rollback plan to `FILE`, which must not exist (default: next to the plan)")
 	o.AddFlags(cmd)
@@ -224,15 +225,15 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 			fmt.Fprintf(a.Err, "warning: no rollback plan was saved: %v; --rollback FILE chooses another place\n", err)
 		}
 	}
-	started, err := reassign.Apply(a, s, st, plan, o.throttle)
+	started, err := remote.ApplyPlan(a, s, st, plan, o.throttle)
 	if started && rollbackFile != "" {
-		reassign.Notef(a, "to roll back: chronik partition reassign apply %s", humanize.ShellQuote(rollbackFile))
+		remote.Notef(a, "to roll back: chronik partition reassign apply %s", humanize.ShellQuote(rollbackFile))
 	}
 	return err
 }
 
 func newReassignStatusCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the progress of reassignments",
@@ -250,7 +251,7 @@ none, and 1 otherwise.`,
 
 // statusTotals is the summary of `partition reassign status`.
 type statusTotals struct {
-	session.ChangeTotals
+	remote.ChangeTotals
 	CopiedBytes *int64   `json:"copied_bytes"` // null if that of any partition is, like TotalBytes
 	TotalBytes  *int64   `json:"total_bytes"`
 	Advice      []string `json:"advice,omitempty"`
@@ -313,7 +314,7 @@ func addKnown(x, y *int64) *int64 {
 }
 
 func newReassignCancelCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var throttleOnly bool
 	cmd := &cobra.Command{
 		Use:   "cancel [TOPIC-PARTITION...]",
@@ -335,9 +336,9 @@ A topic's throttle is removed with its last reassignment, unless such replicas a
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
 				if throttleOnly {
-					return reassign.Unthrottle(a, s)
+					return remote.Unthrottle(a, s)
 				}
-				return reassign.Cancel(a, s, set)
+				return remote.CancelReassignments(a, s, set)
 			})(cmd, args)
 		},
 	}

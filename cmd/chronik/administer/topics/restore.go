@@ -18,16 +18,17 @@ import (
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 type restoreOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	operation.TopicRestore
 	as            string
 	apply, cancel bool
@@ -115,7 +116,7 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 	if err != nil {
 		return err
 	}
-	outlook.Print(a)
+	remote.PrintOutlook(a, outlook)
 	if !o.apply {
 		report.Next = o.applyCommand()
 		return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
@@ -378,5 +379,5 @@ func (o *restoreOptions) runCancel(a *output.App, s *session.Session) error {
 		change.Result = "would be canceled"
 		change.Note = "next: " + kafkatext.CommandLine("chronik topic restore", o.Name, "--cancel", "--apply")
 	}
-	return session.ReportChanges(a, s, "topic-restore-cancel", "cancel", "restore of", []session.Change{change})
+	return remote.ReportChanges(a, s, "topic-restore-cancel", "cancel", "restore of", []session.Change{change})
 }

@@ -13,11 +13,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // TopicCommand returns `chronik topic` with its subcommands.
@@ -58,7 +59,7 @@ type topicTotals struct {
 }
 
 func newListCommand(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	var internal, sizes, regex bool
 	cmd := &cobra.Command{
 		Use:   "list [PATTERN...]",
@@ -73,7 +74,7 @@ it.`,
   chronik topic list 'orders*' '*.dlq'
   chronik topic list --regex 'orders-(eu|us)'
   chronik topic list -o ndjson --internal`,
-		ValidArgsFunction: session.CompleteTopics(o),
+		ValidArgsFunction: remote.CompleteTopics(o),
 		RunE: o.WithSession(func(s *session.Session, patterns []string) error {
 			matches, err := compilePatterns(patterns, regex)
 			if err != nil {
@@ -211,7 +212,7 @@ func (t topicTotals) writeText(w io.Writer) error {
 		line += fmt.Sprintf(", %d under-replicated", t.UnderReplicated)
 	}
 	fmt.Fprintln(w, line)
-	return t.TopicProblems.WriteText(w)
+	return remote.WriteLines(w, t.TopicProblems.Lines())
 }
 
 // replicaHosts returns the brokers that host replicas of the partitions, with duplicates.

@@ -12,14 +12,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 type abortOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	topic     string
 	partition int32
 	start     int64
@@ -58,7 +59,7 @@ The command shows what it will abort and asks for confirmation; without a termin
 				return o.abortByID(a, s, args[0])
 			})(cmd, args)
 		},
-		ValidArgsFunction: session.FirstArgOnly(completeTransactionalIDs(&o.ClientOptions)),
+		ValidArgsFunction: remote.FirstArgOnly(completeTransactionalIDs(&o.ClientOptions)),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.topic, "topic", "", "`TOPIC` of the hanging transaction")
@@ -67,7 +68,7 @@ The command shows what it will abort and asks for confirmation; without a termin
 	f.BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
 	cmd.MarkFlagsRequiredTogether("topic", "partition", "start-offset")
 	// This fails only if the flag does not exist.
-	_ = cmd.RegisterFlagCompletionFunc("topic", session.CompleteTopics(&o.ClientOptions))
+	_ = cmd.RegisterFlagCompletionFunc("topic", remote.CompleteTopics(&o.ClientOptions))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
@@ -93,7 +94,7 @@ func (o *abortOptions) abortByID(a *output.App, s *session.Session, name string)
 	}
 	ctx, cancel := s.FreshContext()
 	defer cancel()
-	return session.ReportChanges(a, s, "txn-abort", "abort the transaction of", "transactional ID",
+	return remote.ReportChanges(a, s, "txn-abort", "abort the transaction of", "transactional ID",
 		[]session.Change{
 			{Name: name, Result: "aborted", Detail: where + ", producer fenced", Err: fenceProducer(s, ctx, t)},
 		})
@@ -166,7 +167,7 @@ func (o *abortOptions) abortHanging(a *output.App, s *session.Session) error {
 	for _, answer := range answers.SortedPartitions() {
 		err = session.FirstError(err, answer.Err)
 	}
-	return session.ReportChanges(a, s, "txn-abort", "abort the transaction in", "partition",
+	return remote.ReportChanges(a, s, "txn-abort", "abort the transaction in", "partition",
 		[]session.Change{
 			{
 				Name: p.String(), Result: "has no longer the transaction",

@@ -16,11 +16,12 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/cmd/chronik/administer/health"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 // Command returns `chronik txn` with its subcommands.
@@ -71,7 +72,7 @@ type txnTotals struct {
 }
 
 type listOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	states []string
 	older  time.Duration
 }
@@ -253,8 +254,8 @@ func listTransactions(s *session.Session, producers []int64) (kadm.ListedTransac
 }
 
 // completeTransactionalIDs offers transactional IDs.
-func completeTransactionalIDs(o *session.ClientOptions) session.CompletionFunc {
-	return session.Complete(o, func(s *session.Session) ([]string, error) {
+func completeTransactionalIDs(o *remote.ClientOptions) remote.CompletionFunc {
+	return remote.Complete(o, func(s *session.Session) ([]string, error) {
 		all, err := s.Admin.ListTransactions(s.Ctx, nil, nil)
 		return all.TransactionalIDs(), err
 	})

@@ -11,14 +11,15 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 )
 
 type groupOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	id    int64
 	topic string
 	apply bool

@@ -12,16 +12,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/dataloss"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 type topicOptions struct {
-	session.ClientOptions
+	remote.ClientOptions
 	as, id         string
 	replace, apply bool
 }
@@ -91,7 +92,7 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		if err != nil {
 			return err
 		}
-		outlook.Print(a)
+		remote.PrintOutlook(a, outlook)
 	}
 	report := topicReport{deletedTopic: t, As: args.Name, Others: others, Applied: o.apply}
 	if o.apply {

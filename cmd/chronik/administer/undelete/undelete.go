@@ -13,16 +13,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/cmd/chronik/administer/kafkatext"
-	"chronik.dev/chronik/cmd/chronik/administer/session"
+	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 // Command returns `chronik undelete`.
 func Command(a *output.App) *cobra.Command {
-	o := &session.ClientOptions{}
+	o := &remote.ClientOptions{}
 	cmd := &cobra.Command{
 		Use:   "undelete",
 		Short: "List and undo deletions of topics and groups, and offset resets",

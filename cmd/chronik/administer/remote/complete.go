@@ -1,0 +1,79 @@
+package remote
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chronik.dev/chronik/internal/client/session"
+)
+
+// completionTimeout limits how long shell completion waits for a cluster.
+const completionTimeout = time.Second
+
+// CompletionFunc completes arguments in a shell.
+type CompletionFunc = func(
+	cmd *cobra.Command, args []string, toComplete string,
+) ([]cobra.Completion, cobra.ShellCompDirective)
+
+// Complete returns a CompletionFunc that offers the names that list fetches from the cluster. If the cluster does not
+// respond quickly, it offers nothing and prints nothing, because an error message would garble the command line.
+func Complete(o *ClientOptions, list func(*session.Session) ([]string, error)) CompletionFunc {
+	return func(_ *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		quick := *o
+		quick.Timeout, quick.noPrompt = completionTimeout, true
+		s, err := quick.Connect(context.Background())
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		defer s.Close()
+		names, err := list(s)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		given := map[string]bool{}
+		for _, a := range args {
+			given[a] = true
+		}
+		var matching []cobra.Completion
+		for _, name := range names {
+			if strings.HasPrefix(name, toComplete) && !given[name] {
+				matching = append(matching, name)
+			}
+		}
+		return matching, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// CompleteTopics offers topic names. It includes internal topics only if the typed prefix starts with an underscore.
+func CompleteTopics(o *ClientOptions) CompletionFunc {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		return Complete(o, func(s *session.Session) ([]string, error) {
+			all, err := s.Admin.ListTopicsWithInternal(s.Ctx)
+			if !strings.HasPrefix(toComplete, "_") {
+				all.FilterInternal()
+			}
+			return all.Names(), err
+		})(cmd, args, toComplete)
+	}
+}
+
+// CompleteGroups offers consumer group names.
+func CompleteGroups(o *ClientOptions) CompletionFunc {
+	return Complete(o, func(s *session.Session) ([]string, error) {
+		all, err := s.Admin.ListGroups(s.Ctx)
+		return all.Groups(), err
+	})
+}
+
+// FirstArgOnly restricts c to the first argument.
+func FirstArgOnly(c CompletionFunc) CompletionFunc {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return c(cmd, args, toComplete)
+	}
+}

@@ -1,0 +1,84 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/reassign"
+	"chronik.dev/chronik/internal/client/session"
+)
+
+const cancelKind = "partition-reassign-cancel"
+
+// ThrottleFlag adds --throttle to f.
+func ThrottleFlag(f *pflag.FlagSet, r *reassign.Rate) {
+	f.Var(r, "throttle", "limit what each node sends and receives for new replicas to `RATE`, such as 10MiB/s")
+}
+
+// ApplyPlan submits a plan, and prints which reassignments the cluster accepted. started reports whether it accepted
+// any.
+func ApplyPlan(
+	a *output.App, s *session.Session, st *reassign.State, plan reassign.Plan, rate reassign.Rate,
+) (started bool, err error) {
+	if len(plan.Partitions) == 0 && a.Format == output.FormatTable {
+		_, err := fmt.Fprintln(a.Out, "nothing to reassign")
+		return false, err
+	}
+	result, err := reassign.Apply(s, st, plan, rate)
+	if err == nil {
+		err = ReportChanges(a, s, "partition-reassign", "reassign", "partition", result.Changes)
+	}
+	printNotes(a, result)
+	return result.Started(), errors.Join(err, result.Err)
+}
+
+// CancelReassignments cancels the reassignments of the given partitions, or all if set is nil, and prints the result.
+func CancelReassignments(a *output.App, s *session.Session, set kadm.TopicsSet) error {
+	result, err := reassign.Cancel(s, set)
+	if err != nil {
+		return err
+	}
+	if len(result.Changes) == 0 && a.Format == output.FormatTable {
+		_, err := fmt.Fprintln(a.Out, "no reassignment is in progress")
+		return err
+	}
+	err = ReportChanges(a, s, cancelKind, "cancel the reassignment of", "partition", result.Changes)
+	printNotes(a, result)
+	return err
+}
+
+// Unthrottle removes the throttles of all topics, and prints the result.
+func Unthrottle(a *output.App, s *session.Session) error {
+	result, err := reassign.Unthrottle(s)
+	if err != nil {
+		return err
+	}
+	if len(result.Changes) == 0 && a.Format == output.FormatTable {
+		_, err := fmt.Fprintln(a.Out, "no topic is throttled")
+		return err
+	}
+	return ReportChanges(a, s, cancelKind, "remove the throttle of", "topic", result.Changes)
+}
+
+func printNotes(a *output.App, result reassign.Result) {
+	for _, note := range result.Notes {
+		Notef(a, "%s", note)
+	}
+	for _, warning := range result.Warnings {
+		fmt.Fprintln(a.WithSuggestions(a.Err), "warning: "+warning)
+	}
+}
+
+// Notef prints a line after the result of a command. If the output format is not table, the line goes to standard
+// error.
+func Notef(a *output.App, format string, args ...any) {
+	to := a.Out
+	if a.Format != output.FormatTable {
+		to = a.Err
+	}
+	fmt.Fprintf(a.WithSuggestions(to), format+"\n", args...)
+}

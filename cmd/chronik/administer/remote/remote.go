@@ -1,0 +1,131 @@
+// Package remote holds what the commands that talk to a running cluster share: the connection flags, shell completion,
+// and the printing of results that several commands have in common.
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"chronik.dev/chronik/cmd/chronik/contexts"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dial"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// ClientOptions holds the connection flags of every command that talks to a cluster.
+type ClientOptions struct {
+	flags    contexts.Settings
+	context  string          // value of --context
+	target   contexts.Target // set together with dialer
+	Timeout  time.Duration
+	noPrompt bool         // fail instead of prompting for a password
+	dialer   *dial.Dialer // loaded only once, because loading may prompt for a password
+}
+
+// AddFlags adds --bootstrap, --command-config, --context and --timeout to cmd.
+func (o *ClientOptions) AddFlags(cmd *cobra.Command) {
+	o.AddConnectionFlags(cmd)
+	usage.DurationFlag(cmd.Flags(), &o.Timeout, "timeout", 15*time.Second, "time out after `DURATION`")
+}
+
+// AddConnectionFlags adds the flags of AddFlags except --timeout, for commands that define their own.
+func (o *ClientOptions) AddConnectionFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&o.flags.Bootstrap, "bootstrap", "",
+		"`HOST:PORT` of a broker, or a comma-separated list (default: $"+usage.EnvBootstrap+
+			", then the context, then "+session.DefaultBootstrap+")")
+	// This fails only if the flag does not exist.
+	_ = cmd.RegisterFlagCompletionFunc("bootstrap", cobra.NoFileCompletions)
+	usage.CommandConfigFlag(cmd, &o.flags.CommandConfig)
+	contexts.AddFlag(cmd, &o.context)
+}
+
+// loadDialer reads the client properties file and returns the bootstrap address. contexts.Resolve describes where
+// both come from.
+func (o *ClientOptions) loadDialer() (address string, err error) {
+	if o.dialer == nil {
+		prompt := output.PromptPassword
+		if o.noPrompt {
+			prompt = func(string) (string, error) { return "", errors.New("cannot prompt for a password here") }
+		}
+		if o.target, err = contexts.Resolve(o.context, o.flags); err != nil {
+			return "", err
+		}
+		if err := o.target.RequireBootstrap(); err != nil {
+			return "", err
+		}
+		if o.dialer, err = dial.Load(o.target.CommandConfig, prompt); err != nil {
+			return "", err
+		}
+	}
+	return cmp.Or(o.target.Bootstrap, o.dialer.Bootstrap(), session.DefaultBootstrap), nil
+}
+
+// clusterFlags returns the flags that another command needs to reach the same cluster as the same user. It omits a
+// --bootstrap that names the cluster that commands use without any flag.
+func (o *ClientOptions) clusterFlags() (cluster, credentials string) {
+	flag := func(name, value string) string {
+		if value == "" {
+			return ""
+		}
+		return " " + name + " " + humanize.ShellQuote(value)
+	}
+	cluster = flag("--context", o.context)
+	usual, err := contexts.Resolve("", contexts.Settings{})
+	if err != nil || o.context != "" ||
+		o.flags.Bootstrap != cmp.Or(usual.BootstrapAddress(), session.DefaultBootstrap) {
+		cluster += flag("--bootstrap", o.flags.Bootstrap)
+	}
+	return cluster, flag("--command-config", o.flags.CommandConfig)
+}
+
+// Connect opens a session and checks that a broker responds, so that later errors are about the request and not about
+// the address.
+func (o *ClientOptions) Connect(ctx context.Context, opts ...kgo.Opt) (*session.Session, error) {
+	if o.Timeout <= 0 {
+		return nil, usage.Errorf("--timeout %v must be positive, for example 15s", o.Timeout)
+	}
+	address, err := o.loadDialer()
+	if err != nil {
+		return nil, err
+	}
+	output.NameCluster(ctx, o.target.Label())
+	cluster, credentials := o.clusterFlags()
+	output.SetClusterFlags(ctx, cluster, credentials)
+	return session.Open(ctx, session.Config{
+		Address: address, Dialer: o.dialer, Timeout: o.Timeout, ContextName: o.target.Context,
+		SoftwareVersion: SoftwareVersion(),
+	}, opts...)
+}
+
+// WithSession returns a cobra RunE function that connects, calls do, and closes the session.
+func (o *ClientOptions) WithSession(
+	do func(s *session.Session, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		s, err := o.Connect(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer s.Close()
+		return do(s, args)
+	}
+}
+
+// SoftwareVersion returns chronik's version in the characters that KIP-511 allows: letters, digits, dots and dashes.
+func SoftwareVersion() string {
+	clean := strings.Map(func(r rune) rune {
+		if r == '.' || r == '-' || (r >= '0' && r <= '9') || (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') {
+			return r
+		}
+		return '-'
+	}, output.BuildInfo().Version)
+	return cmp.Or(strings.Trim(clean, ".-"), "devel")
+}

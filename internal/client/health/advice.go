@@ -1,0 +1,153 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// advise fills st.Next with the steps that an operator should take, most urgent first.
+func (st *Status) advise(meta *kadm.Metadata) {
+	if condition.Has(st.Conditions, condition.NodeDiverged) {
+		// Any other step would build on metadata that lacks committed changes, or discard the node that has them.
+		return
+	}
+	if st.Controller < 0 {
+		st.addStep(
+			"start nodes until a majority of the cluster is running: without a quorum there is no failover, and " +
+				"topics cannot change")
+	}
+	missing := st.adviseMissingNodes(meta)
+	st.adviseDecommission(meta, missing)
+	st.adviseBlocked()
+	st.adviseOfflineReplicas(meta)
+	st.adviseLeaderless(meta)
+	if len(st.FullDisks) > 0 {
+		st.addStep("free disk space on node %s: delete topics or records, or enlarge the disk; the node then accepts "+
+			"writes again and catches up", strings.ReplaceAll(kafkatext.JoinIDs(st.FullDisks), ",", " and "))
+	} else if len(missing)+len(st.Unreachable)+len(st.Blocked) == 0 && len(st.UnderReplicated) > len(st.Throttled) &&
+		!condition.Has(st.Conditions, condition.ReassignmentStalled) {
+		st.addStep(
+			"wait: replicas are catching up; if this persists, 'chronik topic describe' shows which are out of " +
+				"the ISR")
+	}
+	if len(st.Throttled) > 0 {
+		st.addStep(throttleStep)
+	}
+	if len(st.Nodes) == 2 && len(missing) == 0 {
+		st.addStep("add a third node: a cluster of two loses its quorum when either node fails")
+	}
+}
+
+// adviseMissingNodes adds the steps that bring back the nodes that are down or unreachable. It returns the nodes that
+// must be started, as opposed to those whose listeners are misconfigured.
+func (st *Status) adviseMissingNodes(meta *kadm.Metadata) []int32 {
+	missing := append(st.downNodes(), st.Unreachable...)
+	slices.Sort(missing)
+	// No broker responds at its advertised address, yet one has just returned the metadata, so the advertised addresses
+	// must be wrong.
+	if len(st.Unreachable) > 0 && len(st.Unreachable) == len(meta.Brokers) {
+		var addresses []string
+		for _, n := range st.Nodes {
+			if slices.Contains(st.Unreachable, n.ID) {
+				addresses = append(addresses, n.Address)
+			}
+		}
+		st.addStep("check advertised.listeners: clients are directed to %s, where no broker responds",
+			strings.Join(addresses, ", "))
+		missing = st.downNodes()
+	}
+	var unregistered []int32
+	for _, n := range st.Nodes {
+		if n.running {
+			missing = without(missing, []int32{n.ID}) // its condition has the advice
+		}
+		if n.lacksListener {
+			missing = without(missing, []int32{n.ID})
+			st.addStep("configure node %d with the same listener name as the other nodes (listeners, "+
+				"listener.security.protocol.map): clients of this listener cannot find it", n.ID)
+		}
+		if n.unregistered && slices.Contains(missing, n.ID) {
+			unregistered = append(unregistered, n.ID)
+		}
+	}
+	if len(unregistered) > 0 {
+		nodeList, pronoun := kafkatext.Nodes(unregistered)
+		st.addStep("start %s with the same settings and an empty data directory: the old directory is no longer "+
+			"registered, and %s will resync from the other nodes", nodeList, pronoun)
+	}
+	registered := without(missing, unregistered)
+	restartable := registered
+	for _, c := range st.Conditions {
+		if len(c.Stopped) > 0 && c.Next != "" {
+			restartable = without(restartable, c.Stopped)
+			st.addStep("%s", humanize.EscapeUnprintable(c.Next))
+		}
+	}
+	if len(restartable) > 0 {
+		nodeList, pronoun := kafkatext.Nodes(restartable)
+		st.addStep("start %s again, with the same settings and data directory: %s will catch up from the other "+
+			"nodes; if a node exits instead, run chronik doctor on its directory", nodeList, pronoun)
+	}
+	if st.Controller < 0 && len(registered) > 0 && 2*len(registered) >= len(st.Nodes) {
+		nodeList, _ := kafkatext.Nodes(registered)
+		st.addStep("or, if the disks of %s are permanently lost, recover the cluster from the remaining nodes: "+
+			"chronik recover --help", nodeList)
+	}
+	return missing
+}
+
+// adviseDecommission adds the steps for removing the nodes that are down, in case they do not come back.
+func (st *Status) adviseDecommission(meta *kadm.Metadata, missing []int32) {
+	if st.Controller < 0 {
+		return // neither a removal nor a reassignment can be committed
+	}
+	maxReplicas := 0
+	meta.Topics.EachPartition(func(p kadm.PartitionDetail) { maxReplicas = max(maxReplicas, len(p.Replicas)) })
+	for _, n := range st.Nodes {
+		switch {
+		case n.Role != roleDown || n.lacksListener || len(st.Offline) > 0:
+			// The node is running, or it may hold the only copy of an offline partition.
+		case n.Replicas == 0:
+			st.addStep("or, if node %d is permanently lost, unregister it: chronik cluster remove-node %[1]d", n.ID)
+		case len(st.Nodes)-len(missing) >= maxReplicas:
+			st.addStep("or, if node %d is permanently lost, reassign its replicas: chronik partition reassign plan "+
+				"--out plan.json", n.ID)
+		}
+	}
+}
+
+// adviseLeaderless adds the advice for the first few partitions that have no leader.
+func (st *Status) adviseLeaderless(meta *kadm.Metadata) {
+	for i, p := range st.Offline {
+		if i == maxExplained {
+			break
+		}
+		d := meta.Topics[p.Topic].Partitions[p.Partition]
+		switch {
+		case d.Leader >= 0 || st.hasBlockedReplica(p) || st.hasOfflineISRMember(d):
+			// The advice for its node or replica covers this partition.
+		case len(d.ISR) > 0:
+			st.addStep("%s waits for node %s, which has every acknowledged record", p,
+				strings.ReplaceAll(kafkatext.JoinIDs(d.ISR), ",", " or "))
+		default:
+			st.addStep("the disk that had every acknowledged record of %s is lost; to continue with the records that "+
+				"the remaining replicas have: chronik partition elect %[1]s --unclean", p)
+		}
+	}
+}
+
+func (st *Status) addStep(format string, args ...any) {
+	st.Next = append(st.Next, fmt.Sprintf(format, args...))
+}
+
+// without returns the elements of ids that are not in exclude.
+func without(ids, exclude []int32) []int32 {
+	return slices.DeleteFunc(slices.Clone(ids), func(id int32) bool { return slices.Contains(exclude, id) })
+}

@@ -1,0 +1,120 @@
+package health
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/internal/client/kafkatext"
+)
+
+// leaderlessTopic returns metadata for three partitions without a leader, whose ISRs are {3}, {1, 2} and empty.
+func leaderlessTopic() *kadm.Metadata {
+	withISR := func(isr ...int32) kadm.PartitionDetail {
+		return kadm.PartitionDetail{Topic: "orders", Leader: -1, Replicas: []int32{1, 2, 3}, ISR: isr}
+	}
+	return &kadm.Metadata{
+		Topics: kadm.TopicDetails{
+			"orders": {
+				Topic: "orders", Partitions: kadm.PartitionDetails{0: withISR(3), 1: withISR(1, 2), 2: withISR()},
+			},
+		},
+	}
+}
+
+// TestClusterAdvice checks that the advice names the affected node and lists the most urgent step first.
+func TestClusterAdvice(t *testing.T) {
+	meta := leaderlessTopic()
+	up, down, empty := NodeStatus{Role: roleBroker, Reachable: true}, NodeStatus{ID: 3, Role: roleDown, Replicas: 1},
+		NodeStatus{ID: 3, Role: roleDown}
+	for name, c := range map[string]struct {
+		status Status
+		want   []string
+	}{
+		"healthy":     {Status{Nodes: []NodeStatus{up, up, up}}, nil},
+		"single node": {Status{Nodes: []NodeStatus{up}}, nil},
+		"two":         {Status{Nodes: []NodeStatus{up, up}}, []string{"third node"}},
+		"one node down": {
+			Status{
+				Nodes: []NodeStatus{up, up, down}, UnderReplicated: []kafkatext.TopicPartition{
+					{Topic: "orders", Partition: 1},
+				},
+			}, []string{"start node 3 again"},
+		},
+		"enough nodes to reassign": {
+			Status{
+				Nodes: []NodeStatus{up, up, up, down}, UnderReplicated: []kafkatext.TopicPartition{
+					{Topic: "orders", Partition: 1},
+				},
+			}, []string{"start node 3 again", "reassign plan"},
+		},
+		"down without replicas": {
+			Status{Nodes: []NodeStatus{up, up, empty}}, []string{"start node 3 again", "remove-node 3"},
+		},
+		"down without replicas or a quorum": {
+			Status{Controller: -1, Nodes: []NodeStatus{up, up, empty}},
+			[]string{"until a majority", "start node 3 again"},
+		},
+		"only ISR member down": {Status{
+			Controller: -1, Nodes: []NodeStatus{up, up, down}, Offline: []kafkatext.TopicPartition{
+				{Topic: "orders", Partition: 0},
+			},
+		},
+			[]string{"until a majority", "start node 3 again", "orders-0 waits for node 3"}},
+		"majority down": {Status{
+			Controller: -1, Nodes: []NodeStatus{{ID: 1, Role: roleBroker}, {ID: 2, Role: roleBroker}, up},
+			Unreachable: []int32{1, 2},
+		},
+			[]string{
+				"until a majority", "start nodes 1 and 2 again", "disks of nodes 1 and 2 are permanently lost, " +
+					"recover the cluster from the remaining nodes: chronik recover",
+			}},
+		"unregistered node": {Status{
+			Nodes:           []NodeStatus{up, up, {ID: 3, Role: roleDown, Replicas: 1, unregistered: true}},
+			UnderReplicated: []kafkatext.TopicPartition{{Topic: "orders", Partition: 1}},
+		},
+			[]string{"start node 3 with the same settings and an empty data directory"}},
+		"missing listener": {Status{
+			Nodes:           []NodeStatus{up, up, {ID: 3, Role: roleDown, Replicas: 1, lacksListener: true}},
+			UnderReplicated: []kafkatext.TopicPartition{{Topic: "orders", Partition: 1}},
+		},
+			[]string{"configure node 3 with the same listener", "wait: replicas are catching up"}},
+		"last ISR disk lost": {
+			Status{
+				Nodes: []NodeStatus{up, up, up}, Offline: []kafkatext.TopicPartition{{Topic: "orders", Partition: 2}},
+			}, []string{"chronik partition elect orders-2 --unclean"},
+		},
+		"full": {
+			Status{
+				Nodes: []NodeStatus{up, up, up}, UnderReplicated: []kafkatext.TopicPartition{
+					{Topic: "orders", Partition: 1},
+				}, FullDisks: []int32{3},
+			}, []string{"free disk space on node 3"},
+		},
+		"copying": {
+			Status{
+				Nodes: []NodeStatus{up, up, up}, UnderReplicated: []kafkatext.TopicPartition{
+					{Topic: "orders", Partition: 1},
+				},
+			}, []string{"wait: replicas are catching up"},
+		},
+	} {
+		c.status.advise(meta)
+		checkAdvice(t, name, c.status.Next, c.want)
+	}
+}
+
+// checkAdvice checks that each step contains the corresponding element of want.
+func checkAdvice(t *testing.T, name string, steps, want []string) {
+	t.Helper()
+	if len(steps) != len(want) {
+		t.Errorf("%s: %q, want %q", name, steps, want)
+		return
+	}
+	for i := range want {
+		if !strings.Contains(steps[i], want[i]) {
+			t.Errorf("%s: %q, want %q", name, steps[i], want[i])
+		}
+	}
+}

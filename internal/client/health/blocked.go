@@ -1,0 +1,102 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// BlockedReplica is a replica that cannot lead or follow without the risk of losing acknowledged records.
+type BlockedReplica struct {
+	kafkatext.TopicPartition
+	Node     int32   `json:"node_id"`
+	Obstacle string  `json:"obstacle"`
+	Reason   string  `json:"reason"`
+	WaitsFor []int32 `json:"waits_for"`         // nodes whose startup may unblock the replica
+	Command  string  `json:"command,omitempty"` // to run on the node's host if an election does not help
+}
+
+// BlockedReplicas returns the blocked replicas in a node's report.
+func BlockedReplicas(node int32, report kafka.NodeProblems) []BlockedReplica {
+	var all []BlockedReplica
+	for _, b := range report.Blocked {
+		waitsFor := append([]int32{}, b.WaitsFor...)
+		all = append(all, BlockedReplica{
+			kafkatext.TopicPartition{Topic: b.Topic, Partition: b.Partition}, node, b.Obstacle, b.Reason, waitsFor,
+			b.Command,
+		})
+	}
+	return all
+}
+
+// String describes the replica and why it is blocked.
+func (r BlockedReplica) String() string {
+	return fmt.Sprintf("%s is blocked on node %d: %s", r.TopicPartition, r.Node, r.Reason)
+}
+
+// affectsClients reports whether the partition is fully or partly unavailable, rather than only under-replicated.
+func (r BlockedReplica) affectsClients() bool {
+	return r.Obstacle != string(replica.Diverged) && r.Obstacle != string(replica.Failing)
+}
+
+// nextSteps returns the advice for the replica. Accepting a loss comes last as long as a node that is down may still
+// have the records.
+func (r BlockedReplica) nextSteps() []string {
+	var steps []string
+	command := fmt.Sprintf("chronik partition elect %s --unclean", r.TopicPartition)
+	if r.Command != "" {
+		command = fmt.Sprintf("stop node %d and run on its host: %s", r.Node, r.Command)
+	}
+	switch {
+	case r.Obstacle == string(replica.Failing):
+		command = fmt.Sprintf("wait: node %d is retrying; if the problem persists, on node %[1]d: %s", r.Node,
+			r.Command)
+	case len(r.WaitsFor) > 0:
+		which, _ := kafkatext.Nodes(r.WaitsFor)
+		steps = append(steps, fmt.Sprintf("%s waits for %s, which may have the missing records", r.TopicPartition,
+			which))
+		command = "or, if that is impossible, accept the loss: " + command
+	case r.Obstacle == string(replica.CorruptLeader):
+		command = fmt.Sprintf("if no other replica of %s joins the ISR within minutes, accept the loss: %s",
+			r.TopicPartition, command)
+	case r.Obstacle == string(replica.Diverged):
+		command = fmt.Sprintf(
+			"to keep the leader's log and move the diverging records of node %d to its evidence/ directory: %s",
+			r.Node, command)
+	}
+	return append(steps, command)
+}
+
+// hasBlockedReplica reports whether any replica of p is blocked.
+func (st *Status) hasBlockedReplica(p kafkatext.TopicPartition) bool {
+	return slices.ContainsFunc(st.Blocked, func(r BlockedReplica) bool { return r.TopicPartition == p })
+}
+
+// isLeaderBlocked reports whether p has a leader according to the metadata, but that leader serves no requests.
+func (st *Status) isLeaderBlocked(p kafkatext.TopicPartition) bool {
+	return slices.ContainsFunc(st.Blocked, func(r BlockedReplica) bool {
+		return r.TopicPartition == p && r.affectsClients() && r.Obstacle != string(replica.CorruptLeader)
+	})
+}
+
+// adviseBlocked adds the advice for the first few blocked replicas.
+func (st *Status) adviseBlocked() {
+	for _, r := range st.Blocked[:min(len(st.Blocked), maxExplained)] {
+		st.Next = append(st.Next, r.nextSteps()...)
+	}
+}
+
+func (st *Status) writeBlocked(w *text) {
+	for i, r := range st.Blocked {
+		if i == maxExplained {
+			w.addf("and %s not shown; use -o json to list all",
+				humanize.Count(len(st.Blocked)-i, "blocked replica"))
+			break
+		}
+		w.add(r.String())
+	}
+}

@@ -1,0 +1,268 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/client/kafkatext"
+)
+
+// Inspector sends the requests from which a Status is built.
+type Inspector struct {
+	client *kgo.Client
+	admin  *kadm.Client
+	ctx    context.Context // limits all requests
+}
+
+// NewInspector returns an Inspector whose requests end when ctx does. admin must wrap client.
+func NewInspector(ctx context.Context, client *kgo.Client, admin *kadm.Client) *Inspector {
+	return &Inspector{client: client, admin: admin, ctx: ctx}
+}
+
+// DownNodes returns the nodes that host replicas or belong to the controller quorum but are not listed as brokers.
+func (in *Inspector) DownNodes(meta *kadm.Metadata) []int32 {
+	st := &Status{}
+	st.addNodes(&survey{meta: *meta, quorum: in.describeQuorum(meta.Controller)})
+	return st.downNodes()
+}
+
+// assess builds the status of the nodes and partitions, without a verdict and advice.
+func (in *Inspector) assess(sv *survey) *Status {
+	meta := &sv.meta
+	st := &Status{
+		Verdict: Healthy, Cluster: meta.Cluster, Controller: meta.Controller, Brokers: len(meta.Brokers),
+		Topics:      len(meta.Topics),
+		Unreachable: []int32{}, Offline: []kafkatext.TopicPartition{}, OfflineReplicas: []OfflineReplica{},
+		UnderMinISR: []kafkatext.TopicPartition{}, UnderReplicated: []kafkatext.TopicPartition{}, FullDisks: []int32{},
+		Unstable: []string{}, Next: []string{},
+	}
+	st.Blocked, st.ClockPauses, st.Conditions = []BlockedReplica{}, []clockPause{}, []condition.Condition{}
+	// The order matters: each step uses the results of those before it.
+	st.addNodes(sv)
+	in.addFencedNodes(st, sv)
+	st.addNodeProblems(sv)
+	st.addConditions(sv)
+	in.addPartitionHealth(st, sv)
+	return st
+}
+
+// ClusterStatus collects the status of the cluster. Only the metadata request must succeed, and its error is returned
+// as it is. If another request fails, the status lacks that information.
+func (in *Inspector) ClusterStatus() (*Status, error) {
+	began := time.Now()
+	separate := make(chan []SeparateCluster, 1)
+	go func() { separate <- in.findSeparateClusters() }()
+	sv, err := in.takeSurvey(false)
+	if err != nil {
+		return nil, err
+	}
+	in.settleUnreachable(sv, began)
+	st := in.assess(sv)
+	reachable := sv.reachable(sv.meta.Brokers.NodeIDs())
+	in.addGroups(st, reachable)
+	in.addOpenTransactions(st, reachable)
+	st.Throttled = in.findThrottled(st, sv, st.UnderReplicated)
+	switch {
+	case len(st.Offline)+len(st.UnderMinISR) > 0 || st.Controller < 0 || st.HasFullLeader() || st.sharesAddresses,
+		condition.Has(st.Conditions, condition.NodeDiverged),
+		slices.ContainsFunc(st.Blocked, BlockedReplica.affectsClients):
+		st.Verdict = Broken
+	case len(st.Unreachable)+len(st.OfflineReplicas)+len(st.Blocked)+len(st.UnderReplicated)+len(st.downNodes())+
+		len(st.FullDisks) > 0,
+		st.hasClockSkew(), st.hasCriticalCondition(), condition.Has(st.Conditions, condition.ArchiveStopped):
+		st.Verdict = Degraded
+	}
+	st.advise(&sv.meta)
+	st.Next = append(st.Next, adviseListeningNodes(in.ctx, st.Nodes, fencedDialTimeout)...)
+	for _, step := range conditionSteps(st.shownConditions()) {
+		if !slices.Contains(st.Next, step) {
+			st.Next = append(st.Next, step)
+		}
+	}
+	st.adviseClocks()
+	if st.SeparateClusters = <-separate; st.SeparateClusters != nil {
+		st.Verdict, st.Next = Broken, slices.Insert(st.Next, 0, separateClustersAdvice)
+	}
+	return st, nil
+}
+
+// addGroups counts the groups, and finds those without a stable assignment.
+func (in *Inspector) addGroups(st *Status, reachable []int32) {
+	complete := len(st.Unreachable) == 0
+	states := map[string]string{}
+	newRequest := func() kmsg.Request { return kmsg.NewPtrListGroupsRequest() }
+	for _, resp := range askEach[*kmsg.ListGroupsResponse](in, reachable, newRequest) {
+		if resp == nil || resp.ErrorCode != 0 {
+			complete = false
+			continue
+		}
+		for _, g := range resp.Groups {
+			states[g.Group] = g.GroupState
+		}
+	}
+	if !complete {
+		st.Unchecked = append(st.Unchecked, "not every broker has listed its groups, so there may be more")
+	}
+	st.Groups = len(states)
+	for group, state := range states {
+		if state != "" && state != "Stable" && state != "Empty" {
+			st.Unstable = append(st.Unstable, group)
+		}
+	}
+	slices.Sort(st.Unstable)
+}
+
+// addOpenTransactions counts the open transactions, which block read_committed consumers, and finds the oldest. A
+// cluster that does not report transactions counts as having none.
+func (in *Inspector) addOpenTransactions(st *Status, reachable []int32) {
+	var ids []string
+	newRequest := func() kmsg.Request {
+		req := kmsg.NewPtrListTransactionsRequest()
+		req.StateFilters = OpenTxnStates
+		return req
+	}
+	for _, resp := range askEach[*kmsg.ListTransactionsResponse](in, reachable, newRequest) {
+		if resp != nil {
+			for _, t := range resp.TransactionStates {
+				ids = append(ids, t.TransactionalID)
+			}
+		}
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	if st.Transactions = len(ids); len(ids) == 0 {
+		return
+	}
+	ctx, cancel := in.probeContext()
+	defer cancel()
+	described, _ := in.admin.DescribeTransactions(ctx, ids...)
+	for _, t := range described {
+		if age := *SecondsSince(t.StartTimestamp); t.Err == nil && slices.Contains(OpenTxnStates, t.State) &&
+			age > st.OldestTxn {
+			st.OldestTxn, st.oldestTxnID = age, t.TxnID
+		}
+	}
+}
+
+// addNodes adds the brokers in the metadata, the nodes that appear only in replica assignments, and the members of the
+// controller quorum with their lag.
+func (st *Status) addNodes(sv *survey) {
+	meta := &sv.meta
+	all := map[int32]*NodeStatus{}
+	nodeByID := func(id int32) *NodeStatus {
+		if all[id] == nil {
+			all[id] = &NodeStatus{ID: id, Role: roleDown}
+		}
+		return all[id]
+	}
+	for _, b := range meta.Brokers {
+		n := nodeByID(b.NodeID)
+		n.Address, n.Rack, n.Role = fmt.Sprintf("%s:%d", b.Host, b.Port), kafkatext.OrEmpty(b.Rack), roleBroker
+		if report := sv.brokers[b.NodeID]; report != nil {
+			n.Reachable, n.running, n.Cordoned = report.reachable, report.running, report.cordoned
+		}
+		if b.NodeID == meta.Controller {
+			n.Role = roleController
+		}
+		if !n.Reachable {
+			st.Unreachable = append(st.Unreachable, b.NodeID)
+		}
+	}
+	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		for _, id := range p.Replicas {
+			n := nodeByID(id)
+			n.Replicas++
+			// The controller keeps a failed node in an ISR that would otherwise fall below min.insync.replicas.
+			if slices.Contains(p.ISR, id) && n.Role != roleDown {
+				n.InSync++
+			}
+			if p.Leader == id {
+				n.Leaders++
+			}
+		}
+	})
+	if sv.quorum != nil {
+		for id, member := range sv.quorum.members {
+			n := nodeByID(id)
+			n.inQuorum, n.voter = true, member.voter
+			// The leader remembers how far a node got before it failed, which says nothing about that node now.
+			if sv.quorum.leader >= 0 && (n.Reachable || n.running) {
+				n.MetadataLag = member.lag
+			}
+		}
+	}
+	// Without a quorum leader there is no active controller. The metadata still names one, but that broker only
+	// forwards requests once a leader is elected.
+	if sv.quorum != nil && sv.quorum.leader < 0 {
+		st.Controller = -1
+		if n := all[meta.Controller]; n != nil {
+			n.Role = roleBroker
+		}
+	}
+	for _, n := range all {
+		st.Nodes = append(st.Nodes, *n)
+	}
+	slices.SortFunc(st.Nodes, func(a, b NodeStatus) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// addFencedNodes adds the last known addresses of the nodes that are down, and finds out which of them are still
+// registered.
+func (in *Inspector) addFencedNodes(st *Status, sv *survey) {
+	reachable := sv.reachable(sv.meta.Brokers.NodeIDs())
+	if len(st.downNodes()) == 0 || len(reachable) == 0 {
+		return
+	}
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.IncludeFencedBrokers = true
+	resp := ask[*kmsg.DescribeClusterResponse](in, st.pickSource(reachable), req)
+	if resp == nil {
+		// Older brokers do not report fenced brokers.
+		return
+	}
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		index := slices.IndexFunc(resp.Brokers, func(b kmsg.DescribeClusterResponseBroker) bool {
+			return b.NodeID == n.ID
+		})
+		// A node that is missing even among the fenced brokers has either left the quorum, or is a member without a
+		// listener of this name.
+		n.unregistered, n.lacksListener = index < 0 && !n.inQuorum, index < 0 && n.inQuorum
+		if index >= 0 && n.Address == "" {
+			b := resp.Brokers[index]
+			n.Address, n.Rack = fmt.Sprintf("%s:%d", b.Host, b.Port), kafkatext.OrEmpty(b.Rack)
+		}
+	}
+}
+
+// pickSource returns the one of the reachable brokers whose metadata is most likely to be current.
+func (st *Status) pickSource(reachable []int32) int32 {
+	if slices.Contains(reachable, st.Controller) {
+		return st.Controller
+	}
+	return reachable[0]
+}
+
+// IsOffline reports whether a partition has no available leader.
+func IsOffline(p kadm.PartitionDetail) bool {
+	return p.Leader < 0 || errors.Is(p.Err, kerr.LeaderNotAvailable)
+}
+
+// OpenTxnStates are the states in which a transaction blocks read_committed consumers.
+var OpenTxnStates = []string{"Ongoing", "PrepareCommit", "PrepareAbort"}
+
+// SecondsSince returns the seconds since a Unix time in ms. The result is never negative, although the clocks of this
+// host and the broker may differ.
+func SecondsSince(millis int64) *float64 {
+	age := float64(max(0, time.Now().UnixMilli()-millis)) / 1000
+	return &age
+}

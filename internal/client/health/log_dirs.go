@@ -1,0 +1,86 @@
+package health
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/archive/archivereport"
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/client/kafkatext"
+)
+
+// diskReserveKey is the setting for the disk space that a node reserves for recovery.
+const diskReserveKey = "chronik.disk.reserve.bytes"
+
+// addNodeProblems adds the problems that the metadata does not show: a full disk, paused deletion, and blocked or
+// offline replicas. chronik reports them in its DescribeLogDirs response.
+func (st *Status) addNodeProblems(sv *survey) {
+	var unanswered []int32
+	responded := true
+	for _, id := range sv.reachable(sv.meta.Brokers.NodeIDs()) {
+		report := sv.brokers[id].problems
+		if report == nil {
+			unanswered, responded = append(unanswered, id), responded && !sv.brokers[id].noResponse
+			continue
+		}
+		st.Archive = archivereport.Better(st.Archive, report.Archive)
+		if report.Clock != nil {
+			st.ClockPauses = append(st.ClockPauses, clockPause{id, *report.Clock})
+		}
+		if sv.brokers[id].diskFull {
+			st.FullDisks = append(st.FullDisks, id)
+		}
+		st.Blocked = append(st.Blocked, BlockedReplicas(id, *report)...)
+		st.OfflineReplicas = append(st.OfflineReplicas, offlineReplicasOf(id, *report)...)
+	}
+	if len(unanswered) > 0 {
+		which, _ := kafkatext.Nodes(unanswered)
+		st.Unchecked = append(st.Unchecked, fmt.Sprintf("the disks and conditions of %s cannot be read%s", which,
+			whyUnknown(responded, "Describe on the cluster")))
+	}
+}
+
+// offlineReplicasOf returns the offline replicas in a node's report.
+func offlineReplicasOf(node int32, report kafka.NodeProblems) (all []OfflineReplica) {
+	for _, p := range report.Offline {
+		all = append(all, OfflineReplica{
+			kafkatext.TopicPartition{Topic: p.Topic, Partition: p.Partition}, node, p.Reason, p.Command,
+		})
+	}
+	return all
+}
+
+// LogDirs describes the log directories of a node, without their partitions. It returns nil if the request fails.
+func (in *Inspector) LogDirs(node int32) *kmsg.DescribeLogDirsResponse {
+	req := kmsg.NewPtrDescribeLogDirsRequest()
+	// An empty list selects no partitions, whereas nil selects all.
+	req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
+	return ask[*kmsg.DescribeLogDirsResponse](in, node, req)
+}
+
+// isDiskFull reports whether a node has less free disk space than it reserves for recovery. It returns false for a node
+// that does not report the figures, such as an older chronik. Apache Kafka shuts down when its disk is full.
+func (in *Inspector) isDiskFull(node int32, dirs *kmsg.DescribeLogDirsResponse) bool {
+	ctx, cancel := in.probeContext()
+	defer cancel()
+	configs, err := in.admin.DescribeBrokerConfigs(ctx, node)
+	if err != nil || len(configs) != 1 {
+		return false
+	}
+	reserve := int64(-1)
+	for _, c := range configs[0].Configs {
+		if c.Key == diskReserveKey {
+			// An invalid value counts as 0.
+			reserve, _ = strconv.ParseInt(c.MaybeValue(), 10, 64)
+		}
+	}
+	for _, d := range dirs.Dirs {
+		if d.TotalBytes > 0 && d.UsableBytes < config.DiskReserve(reserve, d.TotalBytes) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,102 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// OfflineReplica is a replica that a running node hosts but does not serve.
+type OfflineReplica struct {
+	kafkatext.TopicPartition
+	Node    int32  `json:"node_id"`
+	Reason  string `json:"reason"`
+	Command string `json:"command"` // to run on the node's host
+}
+
+// String describes the replica and why it is offline.
+func (r OfflineReplica) String() string {
+	return fmt.Sprintf("%s is offline on node %d: %s", r.TopicPartition, r.Node, r.Reason)
+}
+
+// nextStep returns the repair command and the node on which to run it.
+func (r OfflineReplica) nextStep() string { return fmt.Sprintf("on node %d: %s", r.Node, r.Command) }
+
+// maxExplained limits how many offline or blocked replicas the text output explains.
+const maxExplained = 3
+
+// writeOfflineReplicas writes why replicas are offline, followed by the commands that repair them.
+func writeOfflineReplicas(w *text, all []OfflineReplica) {
+	var next []string
+	for i, r := range all {
+		if i == maxExplained {
+			w.addf("and %s not shown; use -o json to list all",
+				humanize.Count(len(all)-i, "offline replica"))
+			break
+		}
+		w.add(r.String())
+		if !slices.Contains(next, r.nextStep()) {
+			next = append(next, r.nextStep())
+		}
+	}
+	w.addAll("next: ", next)
+}
+
+// OfflineReplicas asks the nodes that have offline replicas of the given topics for the reasons. Apache Kafka does not
+// report them.
+func (in *Inspector) OfflineReplicas(topics kadm.TopicDetails) []OfflineReplica {
+	var nodes []int32
+	topics.EachPartition(func(p kadm.PartitionDetail) { nodes = append(nodes, p.OfflineReplicas...) })
+	slices.Sort(nodes)
+	var all []OfflineReplica
+	for _, id := range slices.Compact(nodes) {
+		if dirs := in.LogDirs(id); dirs != nil {
+			all = append(all, offlineReplicasOf(id, kafka.ParseNodeProblems(dirs))...)
+		}
+	}
+	return slices.DeleteFunc(all, func(r OfflineReplica) bool { return !topics.Has(r.Topic) })
+}
+
+// OfflineError returns an error if the partition is offline until an operator repairs a replica. A negative number
+// matches any partition of the topic.
+func (st *Status) OfflineError(topic string, number int32) error {
+	for _, r := range st.OfflineReplicas {
+		if r.Topic == topic && (number < 0 || r.Partition == number) && slices.Contains(st.Offline, r.TopicPartition) {
+			return exit.Errorf(exit.Corrupt, "%s; %s", r, r.nextStep())
+		}
+	}
+	return nil
+}
+
+// hasOfflineISRMember reports whether a member of the partition's ISR is running but has its replica offline.
+func (st *Status) hasOfflineISRMember(d kadm.PartitionDetail) bool {
+	return slices.ContainsFunc(st.OfflineReplicas, func(r OfflineReplica) bool {
+		return r.TopicPartition == kafkatext.TopicPartition{Topic: d.Topic, Partition: d.Partition} &&
+			(slices.Contains(d.ISR, r.Node) || len(d.Replicas) == 1)
+	})
+}
+
+// adviseOfflineReplicas adds the advice for offline replicas. A replicated partition is repaired without an operator.
+func (st *Status) adviseOfflineReplicas(meta *kadm.Metadata) {
+	for _, r := range st.OfflineReplicas {
+		next := r.nextStep()
+		if d := meta.Topics[r.Topic].Partitions[r.Partition]; len(d.Replicas) > 1 {
+			if d.Leader < 0 && !st.hasOfflineISRMember(d) {
+				// The repair cannot start until the partition has a leader, and other advice covers that.
+				continue
+			}
+			next = fmt.Sprintf(
+				"wait: node %d is repairing its replicas from the other nodes; if the problem persists, %s", r.Node,
+				next)
+		}
+		if !slices.Contains(st.Next, next) && !st.hasBlockedReplica(r.TopicPartition) {
+			st.Next = append(st.Next, next)
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package health
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/client/kafkatext"
+)
+
+// replication renames condition.Partition, so that it can be embedded beside a field named Partition.
+type replication = condition.Partition
+
+// partitionState is the replication state of a named partition.
+type partitionState struct {
+	kafkatext.TopicPartition
+	replication
+}
+
+func stateOf(d kadm.PartitionDetail) partitionState {
+	p := partitionState{
+		kafkatext.TopicPartition{Topic: d.Topic, Partition: d.Partition},
+		replication{Leader: d.Leader, Replicas: d.Replicas, ISR: d.ISR},
+	}
+	if IsOffline(d) {
+		p.Leader = -1
+	}
+	return p
+}
+
+// presences returns how far each node can contribute to its partitions. An unreachable broker is absent, even if the
+// controller has not noticed a failure.
+func (st *Status) presences() map[int32]condition.Presence {
+	all := map[int32]condition.Presence{}
+	for _, n := range st.Nodes {
+		if n.Reachable && slices.Contains(st.FullDisks, n.ID) {
+			all[n.ID] = condition.DiskFull
+		} else if n.Reachable {
+			all[n.ID] = condition.Present
+		}
+	}
+	return all
+}
+
+// addPartitionHealth finds the partitions that are offline, under-replicated or below min.insync.replicas.
+func (in *Inspector) addPartitionHealth(st *Status, sv *survey) {
+	presences := st.presences()
+	presence := func(node int32) condition.Presence { return presences[node] }
+	var underReplicated []partitionState
+	for _, t := range sv.meta.Topics.Sorted() {
+		for _, d := range t.Partitions.Sorted() {
+			st.Partitions++
+			p := stateOf(d)
+			if health := p.Health(presence); health.Offline || st.isLeaderBlocked(p.TopicPartition) {
+				st.Offline = append(st.Offline, p.TopicPartition)
+			} else if health.UnderReplicated {
+				st.UnderReplicated = append(st.UnderReplicated, p.TopicPartition)
+				underReplicated = append(underReplicated, p)
+			}
+		}
+	}
+	st.Unchecked = append(st.Unchecked, in.addRequiredISR(st, sv, underReplicated)...)
+	for _, p := range underReplicated {
+		if p.Health(presence).UnderMinISR {
+			st.UnderMinISR = append(st.UnderMinISR, p.TopicPartition)
+		}
+	}
+}
+
+// addRequiredISR fills in MinISR and Joining of the partitions, and returns what it could not find out.
+func (in *Inspector) addRequiredISR(st *Status, sv *survey, partitions []partitionState) (unknown []string) {
+	reachable := sv.reachable(sv.meta.Brokers.NodeIDs())
+	if len(partitions) == 0 || len(reachable) == 0 || sv.unprivileged {
+		return nil
+	}
+	source := st.pickSource(reachable)
+	minISR, responded := in.fetchMinISR(source, partitions)
+	var joining map[kafkatext.TopicPartition]int
+	// Without an active controller the request would only time out.
+	if st.Controller >= 0 {
+		var denied bool
+		if joining, denied = in.fetchJoining(source); joining == nil {
+			unknown = append(unknown,
+				"the reassignments cannot be listed"+whyUnknown(denied, "Describe on the cluster"))
+		}
+	}
+	for i := range partitions {
+		p := &partitions[i]
+		p.MinISR, p.Joining = minISR[p.Topic], joining[p.TopicPartition]
+	}
+	if i := slices.IndexFunc(partitions, func(p partitionState) bool { return p.MinISR == 0 }); i >= 0 {
+		unknown = append(unknown, "min.insync.replicas of "+partitions[i].Topic+" cannot be read"+
+			whyUnknown(responded, "DescribeConfigs on the topic"))
+	}
+	return unknown
+}
+
+// fetchMinISR returns min.insync.replicas for the topics of the given partitions, or 0 for a topic that does not report
+// it. It also reports whether the node responded.
+func (in *Inspector) fetchMinISR(node int32, partitions []partitionState) (map[string]int, bool) {
+	minISR := map[string]int{}
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, p := range partitions {
+		if _, requested := minISR[p.Topic]; !requested {
+			minISR[p.Topic] = 0
+			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: p.Topic,
+				ConfigNames: []string{metadata.MinISRKey},
+			})
+		}
+	}
+	resp := ask[*kmsg.DescribeConfigsResponse](in, node, req)
+	if resp == nil {
+		return minISR, false
+	}
+	for _, t := range resp.Resources {
+		for _, c := range t.Configs {
+			if c.Name == metadata.MinISRKey && c.Value != nil {
+				// An invalid value counts as 0.
+				minISR[t.ResourceName], _ = strconv.Atoi(*c.Value)
+			}
+		}
+	}
+	return minISR, true
+}
+
+// fetchJoining returns how many replicas a reassignment is adding to each partition, or nil if the request fails.
+func (in *Inspector) fetchJoining(node int32) (joining map[kafkatext.TopicPartition]int, denied bool) {
+	resp := ask[*kmsg.ListPartitionReassignmentsResponse](in, node, kmsg.NewPtrListPartitionReassignmentsRequest())
+	if resp == nil || resp.ErrorCode != 0 {
+		return nil, resp != nil && resp.ErrorCode == kerr.ClusterAuthorizationFailed.Code
+	}
+	joining = map[kafkatext.TopicPartition]int{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			joining[kafkatext.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = len(p.AddingReplicas)
+		}
+	}
+	return joining, false
+}

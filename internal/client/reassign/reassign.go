@@ -1,0 +1,84 @@
+// Package reassign plans partition reassignments, reads and writes plan files, and submits plans to a cluster. `chronik
+// partition reassign` and the `chronik cluster` commands that move replicas or leaders use it.
+package reassign
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/exit"
+)
+
+// anyLogDir in a plan lets the node choose the log directory of a replica.
+const anyLogDir = "any"
+
+// Plan is a partition reassignment in the file format of Apache Kafka's kafka-reassign-partitions.
+type Plan struct {
+	Version    int          `json:"version"`
+	Partitions []Assignment `json:"partitions"`
+}
+
+// Assignment is the target replica list of one partition.
+type Assignment struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Replicas  []int32 `json:"replicas"` // the preferred leader first
+
+	LogDirs []string `json:"log_dirs,omitempty"` // one for each replica, if there are any
+
+	Current []int32 `json:"-"` // replicas before the reassignment; not part of a plan file
+}
+
+func (a Assignment) name() kafkatext.TopicPartition {
+	return kafkatext.TopicPartition{Topic: a.Topic, Partition: a.Partition}
+}
+
+// hasLogDirs reports whether the assignment names the log directory of any replica.
+func (a Assignment) hasLogDirs() bool {
+	return slices.ContainsFunc(a.LogDirs, func(dir string) bool { return dir != anyLogDir })
+}
+
+// nodesWithLogDirs returns the nodes for which the plan names a log directory.
+func (p *Plan) nodesWithLogDirs() (nodes []int32) {
+	for _, a := range p.Partitions {
+		for i, dir := range a.LogDirs {
+			if dir != anyLogDir && !slices.Contains(nodes, a.Replicas[i]) {
+				nodes = append(nodes, a.Replicas[i])
+			}
+		}
+	}
+	return nodes
+}
+
+func (p *Plan) sort() {
+	slices.SortFunc(p.Partitions, func(a, b Assignment) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+}
+
+func (p *Plan) encode() ([]byte, error) {
+	text, err := json.MarshalIndent(p, "", " ")
+	return append(text, '\n'), err
+}
+
+// Save writes the plan to a file, which must not exist yet.
+func (p *Plan) Save(name string) error {
+	text, err := p.encode()
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return exit.Refusedf("%s already exists and will not be overwritten; choose another file", name)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
+}

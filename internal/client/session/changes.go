@@ -1,0 +1,16 @@
+package session
+
+// Change is the outcome of a command for one topic, group, user or other named object.
+type Change struct {
+	Name string `json:"name"`
+	// Result is the outcome, such as created, exists, deleted or failed. Scripts compare it, so its values are fixed.
+	Result string `json:"result"`
+	// Phrase replaces Result in the text output, if it is set.
+	Phrase string `json:"-"`
+	Detail string `json:"detail,omitempty"`
+	// Undo is the command that undoes the change, and Note a line of text that says so, or why there is none.
+	Undo  string `json:"undo,omitempty"`
+	Note  string `json:"-"`
+	Error string `json:"error,omitempty"` // the text of Err; ReportChanges sets it
+	Err   error  `json:"-"`
+}

@@ -1,0 +1,187 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/client/dial"
+	"chronik.dev/chronik/internal/exit"
+)
+
+// explainConnectError explains why no broker responded: nothing listens at the address, the listener rejected the
+// connection or is not a Kafka broker, or the request timed out.
+func (s *Session) explainConnectError(parent context.Context, err error) error {
+	next := "start a node with 'chronik serve', or specify a broker with --bootstrap HOST:PORT or " + dial.EnvBootstrap
+	if s.contextName != "" {
+		next = "the command uses context " + s.contextName + "; 'chronik context list' shows all contexts"
+	}
+	var opErr *net.OpError
+	rejection := s.Dialer.ExplainRejection(s.firstSeed(), err)
+	switch {
+	case parent.Err() != nil:
+		return errInterrupted
+	case rejection != nil:
+		return rejection
+	case errors.As(err, &opErr) && opErr.Op == "dial":
+		return exit.Errorf(exit.Unreachable, "no broker at %s: %w; %s", s.Address, opErr.Err, next)
+	case errors.Is(err, context.DeadlineExceeded):
+		return exit.Errorf(exit.Timeout,
+			"timed out waiting for %s, which accepts connections but does not respond; check its log, "+
+				"or raise --timeout; a restarted node responds only when a majority of its cluster "+
+				"is running: start the other nodes or, if their disks are lost, see chronik recover --help", s.Address)
+	}
+	if cause := s.Dialer.Explain(s.firstSeed(), err); cause != nil {
+		return cause
+	}
+	// The client library guesses at TLS or SASL, but Explain has found no such mismatch.
+	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
+	if closed || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+		return exit.Errorf(exit.Unreachable, "the service at %s closes connections without a response; a "+
+			"node does that while it restores a cluster, and logs its progress; if it is not a Kafka broker, %s",
+			s.Address, next)
+	}
+	return exit.Errorf(exit.Unreachable, "the service at %s does not respond as a Kafka broker: %w; %s",
+		s.Address, err, next)
+}
+
+// errInterrupted is the error of a command that was interrupted by a signal.
+var errInterrupted = &exit.Error{Code: exit.Failed, Err: errors.New("interrupted")}
+
+// RequestError returns the error for a failed request: "cannot ACTION", the cause, and the next step. needs lists the
+// permissions that the request requires; if it was denied, the next step is the command that grants them.
+func (s *Session) RequestError(action string, err error, needs ...Permission) error {
+	return s.CoordinatorError(metadata.OffsetsTopic, "groups", action, err, needs...)
+}
+
+// CoordinatorError is RequestError for a request to a coordinator that stores its state in the given internal topic.
+// contents names that state, such as "groups". If the coordinator is unavailable, the error says what is wrong with the
+// topic.
+func (s *Session) CoordinatorError(topic, contents, action string, err error, needs ...Permission) error {
+	if IsCoordinatorUnavailable(err) {
+		if cause := s.DiagnoseTopic(topic, "", false); cause != nil {
+			return fmt.Errorf("cannot %s: the coordinator cannot load its %s: %w", action, contents, cause)
+		}
+	}
+	err = fmt.Errorf("cannot %s: %w", action, s.TranslateError(err))
+	if next := cmp.Or(s.suggestACLs(err, needs), s.nextStep(err)); next != "" {
+		err = fmt.Errorf("%w; %s", err, next)
+	}
+	return err
+}
+
+// TranslateError rewrites the client library's errors for timeouts, failed connections and requests that were sharded
+// across brokers.
+func (s *Session) TranslateError(err error) error {
+	var opErr *net.OpError
+	var shards *kadm.ShardErrors
+	var auth *kadm.AuthError
+	if errors.As(err, &shards) && len(shards.Errs) > 0 {
+		err = shards.Errs[0].Err
+	}
+	if errors.As(err, &auth) {
+		err = auth.Err
+	}
+	rejection := s.Dialer.ExplainRejection(s.Address, err)
+	switch {
+	case rejection != nil:
+		return rejection
+	case errors.As(err, &opErr) && opErr.Op == "dial":
+		address := "of a broker"
+		if dns, ok := errors.AsType[*net.DNSError](opErr.Err); ok {
+			address = dns.Name
+		} else if opErr.Addr != nil {
+			address = opErr.Addr.String()
+		}
+		return exit.Errorf(exit.Unreachable,
+			"the broker at %s responds, but the advertised address %s is unreachable: %w",
+			s.Address, address, opErr.Err)
+	case errors.Is(err, context.DeadlineExceeded):
+		return exit.Errorf(exit.Timeout, "timed out waiting for %s", s.Address)
+	}
+	// A wrapped error already has a more specific message, so only a bare error code gets the generic description.
+	if code, bare := err.(*kerr.Error); bare {
+		return &messageError{code: code, message: strings.TrimRight(code.Description, ". ")}
+	}
+	return err
+}
+
+// nextStep returns the general advice for err, or "" if there is none.
+func (s *Session) nextStep(err error) string {
+	switch {
+	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
+		return "'chronik topic list' lists all topics"
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return "'chronik group list' lists all groups"
+	case errors.Is(err, kerr.LeaderNotAvailable), errors.Is(err, kerr.KafkaStorageError):
+		return "run 'chronik cluster status' for the next steps"
+	case errors.Is(err, kerr.TopicAlreadyExists):
+		return "'chronik topic describe' shows the topic; pass --if-not-exists to ignore this error"
+	case errors.Is(err, kerr.InvalidReplicationFactor):
+		return "'chronik cluster describe' lists the available brokers"
+	case errors.Is(err, kerr.ThrottlingQuotaExceeded):
+		return "retry later, or raise the quota that 'chronik quota list' shows"
+	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID):
+		return "stop the group's consumers first; 'chronik group describe' lists them"
+	case errors.Is(err, kerr.InvalidTimestamp):
+		return "compare the clocks of this host and the broker; the topic's message.timestamp.after.max.ms and " +
+			"message.timestamp.before.max.ms limit the difference, and 'chronik topic alter' changes them"
+	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge):
+		return "the limit is the topic's max.message.bytes, which 'chronik topic alter' changes"
+	case exit.Code(err) == exit.Unreachable, errors.Is(err, syscall.ECONNREFUSED):
+		return "'chronik cluster status' shows whether that broker is down or advertised.listeners is wrong"
+	case exit.Code(err) == exit.Timeout:
+		return "check the broker's log, or raise --timeout"
+	}
+	return ""
+}
+
+// BrokerError combines the error code and the error message of a response. It returns nil if err is nil.
+func BrokerError(err error, message string) error {
+	// When Apache Kafka denies a request, its message is a dump of an internal request object, which does not help the
+	// user.
+	if err == nil || message == "" || strings.HasPrefix(message, "Request Request(") {
+		return err
+	}
+	var code *kerr.Error
+	if errors.As(err, &code) {
+		return &messageError{code: code, message: strings.TrimRight(message, ". \n")}
+	}
+	return fmt.Errorf("%w (%s)", err, message)
+}
+
+// messageError is a Kafka error code with a specific message in place of the code's generic description.
+type messageError struct {
+	code    *kerr.Error
+	message string
+}
+
+func (e *messageError) Error() string { return e.code.Message + ": " + e.message }
+
+func (e *messageError) Unwrap() error { return e.code }
+
+// IsCoordinatorUnavailable reports whether err means that the coordinator is unknown, has moved or is still loading.
+func IsCoordinatorUnavailable(err error) bool {
+	return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
+		errors.Is(err, kerr.NotCoordinator)
+}
+
+// FirstError returns the first of errs that is not nil.
+func FirstError(errs ...error) error {
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
