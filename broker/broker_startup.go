@@ -14,7 +14,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -146,7 +146,7 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	// transport drops Raft messages to members that the guard has not checked yet, so Raft can start now.
 	node, err := consensus.Start(ctx, o)
 	if errors.Is(err, raftlog.ErrMissing) {
-		err = fmt.Errorf("%w; restore it, or run chronik repair plan --dir %s", err, humanize.ShellQuote(b.dir.Path()))
+		err = fmt.Errorf("%w; restore it, or run chronik repair plan --dir %s", err, advice.Quote(b.dir.Path()))
 	}
 	if err != nil {
 		return fmt.Errorf("controller quorum: %w", err)

@@ -10,7 +10,7 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // The data directory records which cluster and which member a node is. This file has the checks that stop a node whose
@@ -62,7 +62,7 @@ func (g *directoryGuard) excludeDirectory(marker datadir.Exclusion) error {
 // handleOutdated stops the node after another node has reported that the cluster lost its majority and was recovered
 // without this one. Its votes and records no longer count, and its responses to clients could contradict the cluster.
 func (g *directoryGuard) handleOutdated(by peer.Node) {
-	dir := humanize.ShellQuote(g.dir.Path())
+	dir := advice.Quote(g.dir.Path())
 	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, "+
 		"according to node %d at %s (recovery epoch %d; %s is at epoch %d). No record here was removed. "+
 		"If the recovery plan lists this node as a survivor, run chronik recover apply --dir %s PLAN; "+
@@ -130,7 +130,7 @@ func (g *directoryGuard) checkOriginal(ctx context.Context, addresses []string) 
 			"%s and the data directory of node %d at %s are copies of each other, and that node was running; "+
 				"no record here was removed. To use this copy instead, stop that node for good, "+
 				"remove %s and start again",
-			g.dir.Path(), other.NodeID, other.address, humanize.ShellQuote(g.dir.Path(datadir.ExcludedFile)))})
+			g.dir.Path(), other.NodeID, other.address, advice.Quote(g.dir.Path(datadir.ExcludedFile)))})
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // incidentLog writes the node's incidents to incidents.jsonl and to the logger.
@@ -75,7 +75,7 @@ func (l *incidentLog) reportStateLoss(subdir, keptIn, message string, cause erro
 	next := l.doctorCommand()
 	if keptIn != "" {
 		message += "; the remaining files are in " + keptIn
-		next = "ls -l " + humanize.ShellQuote(l.dir.Path(filepath.Dir(keptIn)))
+		next = "ls -l " + advice.Quote(l.dir.Path(filepath.Dir(keptIn)))
 	}
 	l.logger.Warn(message, "cause", cause)
 	_, err := l.dir.ReportEvent(datadir.Incident{

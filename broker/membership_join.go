@@ -14,7 +14,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 const (
@@ -171,7 +171,7 @@ func (m *membership) handleJoin(ctx context.Context, from peer.Node) (*peerpb.Jo
 			return reject("the cluster has no leader, and the disk that node %d lost had one of %d votes: "+
 				"start the other voters; if their disks are lost too, the remaining nodes can continue without them: "+
 				"stop node %d, then chronik recover collect --dir %s --out survivors.json",
-				from.ID, len(voters), m.nodeID, humanize.ShellQuote(m.dir.Path()))
+				from.ID, len(voters), m.nodeID, advice.Quote(m.dir.Path()))
 		}
 		return reject("the cluster has no leader at the moment")
 	}

@@ -12,7 +12,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -114,7 +114,7 @@ const statusCommand = "chronik cluster status"
 // doctorCommand returns the next step after corruption. An operator may read it elsewhere and later, so it has an
 // absolute path and works whether or not the node is running.
 func (e *nodeEnv) doctorCommand() string {
-	return "chronik doctor --live " + humanize.ShellQuote(e.absoluteDataDir())
+	return "chronik doctor --live " + advice.Quote(e.absoluteDataDir())
 }
 
 // absoluteDataDir returns the path of the data directory for use in a command on this machine.

@@ -12,7 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -193,7 +193,7 @@ func (r *reconciler) quarantineLog(l *partition.Log, image *metadata.Image) erro
 		r.incidents.report(partition.Incident{
 			Class: "partition-moved", Partition: l.Name(),
 			Message: fmt.Sprintf("%s was moved to %s: %s", l.Name(), movedTo, reason),
-			Next:    "chronik wal dump --records " + humanize.ShellQuote(r.dir.Path(movedTo)),
+			Next:    "chronik wal dump --records " + advice.Quote(r.dir.Path(movedTo)),
 		})
 	}
 	// The WAL records the drop last, because after that a startup would delete a directory that is still in topics/.

@@ -16,7 +16,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/segment"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -52,7 +52,7 @@ func (r *replication) blockedReplicas() []BlockedReplica {
 		b := BlockedReplica{TopicPartition: TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
 		switch blocked.Obstacle {
 		case replica.MissingMarker:
-			b.Command = "chronik repair plan --dir " + humanize.ShellQuote(r.absoluteDataDir())
+			b.Command = "chronik repair plan --dir " + advice.Quote(r.absoluteDataDir())
 		case replica.Failing:
 			b.Command = r.doctorCommand()
 		}
@@ -107,7 +107,7 @@ func (r *replication) saveTruncatedRecords(l *partition.Log, t replica.Truncatio
 	r.incidents.append(datadir.Incident{
 		Class: datadir.Truncated, Topic: id.Topic, TopicID: fmt.Sprintf("%x", id.ID), Partition: id.Partition,
 		FirstOffset: t.From, LastOffset: t.To - 1, Reason: name, Evidence: dir, Message: message,
-		Next: "chronik wal dump --records " + humanize.ShellQuote(filepath.Join(r.absoluteDataDir(), dir)),
+		Next: "chronik wal dump --records " + advice.Quote(filepath.Join(r.absoluteDataDir(), dir)),
 	})
 	return nil
 }

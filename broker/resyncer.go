@@ -16,7 +16,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/rebuild"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -397,7 +397,7 @@ func (r *resyncer) reportResynced(done resyncedReplica) {
 	if len(result.Quarantined) > 0 {
 		incident.Evidence = result.Quarantined[0]
 		incident.Message += "; the damaged files are in " + strings.Join(result.Quarantined, ", ")
-		incident.Next = "ls -l " + humanize.ShellQuote(r.dir.Path(filepath.Dir(result.Quarantined[0])))
+		incident.Next = "ls -l " + advice.Quote(r.dir.Path(filepath.Dir(result.Quarantined[0])))
 	}
 	r.logger.Warn("a damaged partition is repaired", "partition", done.name, "leader", done.Leader, "cause", done.cause,
 		"copied", result.Bytes, "afresh", result.FromScratch, "follows_from", end, "kept", result.Quarantined)

@@ -14,7 +14,7 @@ import (
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -48,7 +48,7 @@ func (b *Broker) reportStop(ctx context.Context, cause error) {
 	if b.explain != nil {
 		cause = b.explain(cause)
 	}
-	next := "chronik doctor " + humanize.ShellQuote(b.absoluteDataDir())
+	next := "chronik doctor " + advice.Quote(b.absoluteDataDir())
 	stop := datadir.NewStop(reason, cause, next, b.dir.Identity().MemberID, b.metaClient.recoveryEpoch())
 	if err := b.dir.ReportStop(stop); err != nil {
 		b.incidents.logWriteFailure(err)
@@ -89,7 +89,7 @@ func (e *recordedDivergence) Unwrap() error { return consensus.ErrDiverged }
 // adviseOnDivergence adds the next step to consensus.ErrDiverged.
 func (e *nodeEnv) adviseOnDivergence(err error) error {
 	return fmt.Errorf("%w; keep this data directory, which may be the only one with some acknowledged records, and "+
-		"run: chronik doctor %s", err, humanize.ShellQuote(e.absoluteDataDir()))
+		"run: chronik doctor %s", err, advice.Quote(e.absoluteDataDir()))
 }
 
 // peerStops holds the notices of the other nodes that have stopped themselves. The zero value is empty.

@@ -8,7 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // HardState describes every record of the term, vote and commit index on a member's disk.
@@ -94,7 +94,7 @@ func (d *Dir) HardState() (*HardState, error) {
 			h.Explanation = append(h.Explanation,
 				"in a multi-node cluster this member could vote twice in one term, so it rejoins "+
 					"as a learner, with an empty raft/ and a new member ID")
-			h.Next = "chronik raft verify " + humanize.ShellQuote(d.Path)
+			h.Next = "chronik raft verify " + advice.Quote(d.Path)
 		}
 		if d.Root != "" {
 			h.Next = d.repairCommand()

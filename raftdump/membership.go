@@ -10,7 +10,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Membership describes whether a data directory belongs to a multi-node cluster. All offline tools base their advice on
@@ -204,9 +204,9 @@ func (m *Membership) ServeCommand() string {
 	case m.settings != nil:
 		return m.settings.ServeCommand(m.root)
 	case m.Member:
-		return "chronik serve --config " + SettingsPlaceholder + " --data-dir " + humanize.ShellQuote(m.root)
+		return "chronik serve --config " + SettingsPlaceholder + " --data-dir " + advice.Quote(m.root)
 	}
-	command := "chronik serve --data-dir " + humanize.ShellQuote(m.root)
+	command := "chronik serve --data-dir " + advice.Quote(m.root)
 	if m.identified && m.node != defaultNodeID {
 		command += fmt.Sprintf(" --node-id %d", m.node)
 	}

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -223,7 +224,7 @@ func (d *Dir) command(verb string) string {
 	if d.Root != "" {
 		path = d.Root
 	}
-	return "chronik " + verb + " " + humanize.ShellQuote(path)
+	return "chronik " + verb + " " + advice.Quote(path)
 }
 
 // verbEntries returns the subcommand that shows the entries around an index.

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
@@ -65,7 +66,7 @@ func (d *Draft) scan(l *closedLog, visit func(*salvage.Batch) error) (err error)
 	for _, g := range l.damage {
 		if g.ReadErr != nil {
 			return fmt.Errorf("%w; no repair is planned on a disk that returns read errors: save what is readable "+
-				"with chronik wal replay %s --to-dir salvaged --skip-damaged", g.ReadErr, humanize.ShellQuote(d.Dir))
+				"with chronik wal replay %s --to-dir salvaged --skip-damaged", g.ReadErr, advice.Quote(d.Dir))
 		}
 	}
 	return nil

@@ -15,7 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -216,7 +216,7 @@ func (d *Draft) exciseCheckpointed(otherWork bool) (needsRecovery bool, err erro
 			for _, g := range l.damage {
 				if own[l].covers(g) && g.Records() > 0 {
 					d.AddSummary("%s: the WAL has not yet overwritten offsets %d to %d; to restore them instead, add "+
-						"--from %s", l.name(), g.First, g.Last, humanize.ShellQuote(ownWAL))
+						"--from %s", l.name(), g.First, g.Last, advice.Quote(ownWAL))
 				}
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/logdir"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -51,9 +51,9 @@ func (l Location) repairsDir() string {
 
 // Flags returns the command-line flags that name the location.
 func (l Location) Flags() string {
-	flags := "--dir " + humanize.ShellQuote(l.Dir)
+	flags := "--dir " + advice.Quote(l.Dir)
 	if l.Repairs != "" {
-		flags += " --repairs " + humanize.ShellQuote(l.Repairs)
+		flags += " --repairs " + advice.Quote(l.Repairs)
 	}
 	return flags
 }

@@ -15,7 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/broker/storage/wal/writer"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -170,7 +170,7 @@ func openPartition(o recovery.Options, topic string, number int32) (*partitionSe
 		}
 	}
 	return nil, fmt.Errorf("%s has no partition %s (chronik log verify %s lists its partitions): %w", o.Dir, name,
-		humanize.ShellQuote(o.Dir), fs.ErrNotExist)
+		advice.Quote(o.Dir), fs.ErrNotExist)
 }
 
 // keptPartition is a partition whose files extend past the end of the truncated WAL.

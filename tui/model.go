@@ -13,7 +13,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"chronik.dev/chronik/broker/admin"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/tui/live"
 )
 
@@ -184,15 +184,15 @@ func (m *Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 // equivalentCommand returns a shell command that shows the same data as the current screen.
 func (m *Model) equivalentCommand() string {
 	at := strings.TrimPrefix(m.address, "https://")
-	curl, top := "curl -s "+humanize.ShellQuote("http://"+at), "chronik top --once --admin "+humanize.ShellQuote(at)
+	curl, top := "curl -s "+advice.Quote("http://"+at), "chronik top --once --admin "+advice.Quote(at)
 	if m.secure { // curl would need the CA and the token
-		top = "chronik top --once --admin " + humanize.ShellQuote("https://"+at) + " --screen " +
+		top = "chronik top --once --admin " + advice.Quote("https://"+at) + " --screen " +
 			screenNames[m.screen].key
 	}
 	bootstrap, dir := "", "DIR"
 	if n := m.node(); n != nil {
 		bootstrap = " --bootstrap " +
-			humanize.ShellQuote(strings.Fields(n.Kafka + " 127.0.0.1:9092")[0])
+			advice.Quote(strings.Fields(n.Kafka + " 127.0.0.1:9092")[0])
 		dir = n.Directory
 	}
 	switch m.screen {
@@ -202,21 +202,21 @@ func (m *Model) equivalentCommand() string {
 		}
 	case topicsID:
 		if m.topic != "" {
-			return "chronik topic describe " + humanize.ShellQuote(m.topic) + bootstrap
+			return "chronik topic describe " + advice.Quote(m.topic) + bootstrap
 		}
 		return "chronik topic list" + bootstrap
 	case groupsID:
 		if m.group != "" {
-			return "chronik group describe " + humanize.ShellQuote(m.group) + bootstrap
+			return "chronik group describe " + advice.Quote(m.group) + bootstrap
 		}
 		return "chronik group list" + bootstrap
 	case raftID:
-		return "chronik raft dump --live " + humanize.ShellQuote(dir)
+		return "chronik raft dump --live " + advice.Quote(dir)
 	case recoveryID:
 		if i := m.openIncident(); i != nil && i.Next != "" {
-			return humanize.EscapeUnprintable(i.Next)
+			return advice.Escape(i.Next)
 		}
-		return "chronik doctor --live " + humanize.ShellQuote(dir)
+		return "chronik doctor --live " + advice.Quote(dir)
 	case eventsID:
 		if !m.secure {
 			return curl + "/admin/v1/events"

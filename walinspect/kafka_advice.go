@@ -15,15 +15,15 @@ import (
 // startKafka is the next command for findings that Apache Kafka resolves at startup, or that no tool can repair.
 const startKafka = "bin/kafka-server-start.sh config/server.properties"
 
-// advice is a diagnosis and the command that acts on it.
-type advice struct {
+// remedy is a diagnosis and the command that acts on it.
+type remedy struct {
 	diagnosis string // %s is replaced by the file of the finding
 	command   string
 	remedy    finding.Remedy
 }
 
 // kafkaAdvice returns the advice for a finding in Apache Kafka's files. ok is false if the general advice applies.
-func (t *Target) kafkaAdvice(f *finding.Finding) (a advice, ok bool) {
+func (t *Target) kafkaAdvice(f *finding.Finding) (a remedy, ok bool) {
 	if !t.Kafka || hasCode(finding.RepairInterrupted, finding.DanglingLink, finding.Denied)(f) ||
 		f.Verdict == finding.NoAccess || f.Verdict == finding.IOError || f.Verdict == finding.UnknownVersion {
 		return a, false
@@ -34,7 +34,7 @@ func (t *Target) kafkaAdvice(f *finding.Finding) (a advice, ok bool) {
 	case isKafkaIndex(name) && f.Code == finding.FileMissing:
 		return t.missingKafkaIndexAdvice(f), true
 	case f.Code == finding.Preallocated:
-		return advice{"A segment ends in preallocated space (%s), which Apache Kafka truncates at startup.", startKafka,
+		return remedy{"A segment ends in preallocated space (%s), which Apache Kafka truncates at startup.", startKafka,
 			finding.Restart}, true
 	case f.Verdict == finding.Notice:
 		return a, false
@@ -58,7 +58,7 @@ func (t *Target) kafkaAdvice(f *finding.Finding) (a advice, ok bool) {
 	case kind == segment.MetaFile:
 		return t.topicIDAdvice(f), true
 	case t.canPlanKafkaRepair(f):
-		return advice{"A file that is derived from the batches is damaged (%s). No record is lost. Rebuild it before " +
+		return remedy{"A file that is derived from the batches is damaged (%s). No record is lost. Rebuild it before " +
 			"you start Apache Kafka, which would either trust it or fail to load the partition.",
 			t.reindexCommand(f), finding.Rebuild}, true
 	case kind == segment.EpochFile:
@@ -90,69 +90,69 @@ func (t *Target) reindexCommand(f *finding.Finding) string {
 }
 
 // moveAway advises renaming the file of a finding to a name that Kafka ignores.
-func (t *Target) moveAway(f *finding.Finding, diagnosis string) advice {
+func (t *Target) moveAway(f *finding.Finding, diagnosis string) remedy {
 	path, suffix := t.abs(f.File), ".bad"
 	for n := 2; t.exists(filepath.Dir(path), filepath.Base(path)+suffix); n++ {
 		suffix = fmt.Sprint(".bad", n)
 	}
-	return advice{diagnosis, "mv -n " + quote(path) + " " + quote(path+suffix), finding.Rebuild}
+	return remedy{diagnosis, "mv -n " + quote(path) + " " + quote(path+suffix), finding.Rebuild}
 }
 
-func (t *Target) missingKafkaIndexAdvice(f *finding.Finding) advice {
+func (t *Target) missingKafkaIndexAdvice(f *finding.Finding) remedy {
 	if t.canPlanKafkaRepair(f) {
-		return advice{"Indexes are missing (%s). No record is lost. Apache Kafka rebuilds a missing offset index at " +
+		return remedy{"Indexes are missing (%s). No record is lost. Apache Kafka rebuilds a missing offset index at " +
 			"startup, but not a missing time index.", t.reindexCommand(f), finding.Rebuild}
 	}
-	return advice{"Indexes are missing (%s). No record is lost, and Apache Kafka rebuilds the indexes of a segment " +
+	return remedy{"Indexes are missing (%s). No record is lost, and Apache Kafka rebuilds the indexes of a segment " +
 		"whose offset index is missing at its next startup.", startKafka, finding.Rebuild}
 }
 
 // kafkaLogAdvice returns the advice for damaged batches.
-func (t *Target) kafkaLogAdvice(f *finding.Finding) advice {
+func (t *Target) kafkaLogAdvice(f *finding.Finding) remedy {
 	const damaged = "A partition log is damaged (%s). After an unclean shutdown, Apache Kafka truncates the log at " +
 		"the damage without asking. "
 	first, last, hasOffsets := f.OffsetRange()
 	switch canPlan := t.canPlanKafkaRepair(f); {
 	case isTornKafkaWrite(f):
-		return advice{"A partition log ends inside a batch that had not been fsynced (%s). Apache Kafka truncates " +
+		return remedy{"A partition log ends inside a batch that had not been fsynced (%s). Apache Kafka truncates " +
 			"the batch at startup, and fetches it again if another broker leads the partition.", startKafka,
 			finding.Restart}
 	case canPlan && hasOffsets && f.Code == finding.BadRecords:
-		return advice{"A batch has records that cannot be decoded (%s), so consumers fail there. Removing its " +
+		return remedy{"A batch has records that cannot be decoded (%s), so consumers fail there. Removing its " +
 			"offsets keeps all other records.",
 			fmt.Sprintf("chronik wal truncate --dir %s --partition %s --offset %d-%d", quote(t.Root),
 				quote(filepath.Base(filepath.Dir(f.File))), first, last), finding.Examine}
 	case canPlan:
-		return advice{damaged + "A repair plan discards only the damaged batches, or takes them from another " +
+		return remedy{damaged + "A repair plan discards only the damaged batches, or takes them from another " +
 			"broker's directory with --from.", "chronik repair plan --dir " + quote(t.Root), finding.Examine}
 	}
-	return advice{damaged + "Back up the file first, then let this replica fetch the partition from another replica.",
+	return remedy{damaged + "Back up the file first, then let this replica fetch the partition from another replica.",
 		"chronik wal dump --damaged " + quote(t.abs(f.File)), finding.Examine}
 }
 
 // missingKafkaDataAdvice returns the advice for missing segments, partitions and log ends.
-func (t *Target) missingKafkaDataAdvice(f *finding.Finding) advice {
+func (t *Target) missingKafkaDataAdvice(f *finding.Finding) remedy {
 	const missing = "Records are missing (%s), although Apache Kafka's other files show that they existed. Restore " +
 		"the files if you have a backup. "
 	_, _, hasOffsets := f.OffsetRange()
 	switch {
 	case f.Code == finding.PartitionMissing || !hasOffsets || (f.Code == finding.FileShort && !isCorrupt(f)):
-		return advice{missing + "Otherwise Kafka starts without them. It fetches them again if another broker leads " +
+		return remedy{missing + "Otherwise Kafka starts without them. It fetches them again if another broker leads " +
 			"the partition; if none does, they are lost and new records reuse their offsets.", startKafka,
 			finding.Examine}
 	case t.canPlanKafkaRepair(f):
-		return advice{missing + "Otherwise a repair plan takes them from another broker's directory with --from, or " +
+		return remedy{missing + "Otherwise a repair plan takes them from another broker's directory with --from, or " +
 			"states their loss. Kafka would start without an error and continue with the remaining records.",
 			"chronik repair plan --dir " + quote(t.Root), finding.Examine}
 	}
-	return advice{missing + "Kafka starts without an error and continues with the remaining records. If another " +
+	return remedy{missing + "Kafka starts without an error and continues with the remaining records. If another " +
 		"broker leads the partition, first move the partition's directory out of the log directory, and this replica " +
 		"fetches it again.", startKafka, finding.Examine}
 }
 
 // topicIDAdvice returns the advice for a damaged partition.metadata, which is the same file in all partitions and
 // replicas of a topic.
-func (t *Target) topicIDAdvice(f *finding.Finding) advice {
+func (t *Target) topicIDAdvice(f *finding.Finding) remedy {
 	const diagnosis = "The file with the topic ID is damaged (%s), and Apache Kafka cannot load the partition. No " +
 		"record is lost. Do not delete the file: Kafka sets a partition without a topic ID aside as stray. "
 	path := t.abs(f.File)
@@ -165,25 +165,25 @@ func (t *Target) topicIDAdvice(f *finding.Finding) advice {
 		other := filepath.Join(dir, segment.MetaFileName)
 		if text, err := vfs.ReadFile(t.disk, other, maxSmallFile); err == nil {
 			if _, err := segment.DecodeMetadata(text); err == nil {
-				return advice{diagnosis + "Copy it from another partition of the topic.",
+				return remedy{diagnosis + "Copy it from another partition of the topic.",
 					"cp " + quote(other) + " " + quote(path), finding.Rebuild}
 			}
 		}
 	}
 	other := filepath.Join("OTHER_LOG_DIR", filepath.Base(filepath.Dir(path)), segment.MetaFileName)
-	return advice{diagnosis + "Copy it from a backup or from another replica: replace OTHER_LOG_DIR with that log " +
+	return remedy{diagnosis + "Copy it from a backup or from another replica: replace OTHER_LOG_DIR with that log " +
 		"directory.", "cp " + quote(other) + " " + quote(path), finding.Examine}
 }
 
 // kraftAdvice returns the advice for damage to the metadata log or its snapshots, which plans never change.
-func (t *Target) kraftAdvice(f *finding.Finding) advice {
+func (t *Target) kraftAdvice(f *finding.Finding) remedy {
 	path := t.abs(f.File)
 	if _, isSnapshot := kafkadir.ParseSnapshotName(filepath.Base(path)); isSnapshot &&
 		t.exists(filepath.Dir(path), segment.Log.Name(0)) {
 		return t.moveAway(f, "A metadata snapshot is damaged (%s). The metadata log still begins at offset 0, so "+
 			"nothing is lost. Move the file away, and Apache Kafka reads the log instead.")
 	}
-	return advice{"Apache Kafka's metadata is damaged or missing (%s). No plan repairs it, because it would then " +
+	return remedy{"Apache Kafka's metadata is damaged or missing (%s). No plan repairs it, because it would then " +
 		"contradict the other controllers. If a majority of the controllers is intact and running, move the " +
 		"metadata partition out of the log directory, and this node fetches it again. Otherwise copy the cluster " +
 		"with 'chronik wal replay --to-dir'. The next command shows whether the controllers have a leader.",

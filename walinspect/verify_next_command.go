@@ -10,7 +10,7 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // setNextCommand sets the command that the operator should run next for a finding, unless the finding already has one.
@@ -97,4 +97,4 @@ func (t *Target) dumpablePath(path string) string {
 }
 
 // quote makes a path safe to paste into a shell.
-func quote(path string) string { return humanize.ShellQuote(path) }
+func quote(path string) string { return advice.Quote(path) }

@@ -42,8 +42,8 @@ import (
 	"chronik.dev/chronik/broker/security/audit"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/connlimit"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // Limits of the listener, which is sized for operators and monitoring.
@@ -314,7 +314,7 @@ func (s *Server) linesFor(r *http.Request, lines []string) []string {
 func writeHealth(w http.ResponseWriter, ok bool, reasons, caveats []string) {
 	lines := func(all ...string) {
 		for _, text := range all {
-			fmt.Fprintln(w, humanize.EscapeUnprintable(text))
+			fmt.Fprintln(w, advice.Escape(text))
 		}
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // expiryWarningPeriod is how long before its expiry a certificate causes a warning.
@@ -43,7 +43,7 @@ type Certificate struct {
 func (c *Certificate) Condition(now time.Time) (found condition.Condition, due bool) {
 	until := time.UnixMilli(c.NotAfter)
 	left := until.Sub(now)
-	prefix := fmt.Sprintf("the certificate of listener %s (%s)", c.Listener, humanize.EscapeUnprintable(c.Subject))
+	prefix := fmt.Sprintf("the certificate of listener %s (%s)", c.Listener, advice.Escape(c.Subject))
 	at := until.UTC().Format("2006-01-02 15:04 UTC")
 	found = condition.Condition{Count: 1, Next: "replace the certificate file; no restart is needed"}
 	effect := "clients that verify it cannot connect"

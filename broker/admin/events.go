@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Event is a log message of level Info or higher.
@@ -87,7 +87,7 @@ func (e *Events) formatAttr(a slog.Attr) string {
 	if len(value) > maxValueBytes {
 		value = strings.ToValidUTF8(value[:maxValueBytes], "") + "…"
 	}
-	if strings.ContainsAny(value, " \"=") || humanize.EscapeUnprintable(value) != value {
+	if strings.ContainsAny(value, " \"=") || advice.Escape(value) != value {
 		value = strconv.Quote(value)
 	}
 	return e.prefix + a.Key + "=" + value

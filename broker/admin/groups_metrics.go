@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 var (
@@ -39,7 +39,7 @@ func (m metricSink) addGroups(all []Group) {
 		}
 		for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 			// Distinct names can be equal once escaped, and a duplicate series would fail the whole scrape.
-			key := [2]string{humanize.EscapeUnprintable(g.Name), humanize.EscapeUnprintable(topic)}
+			key := [2]string{advice.Escape(g.Name), advice.Escape(topic)}
 			if len(series) < maxLagSeries && !series[key] {
 				series[key] = true
 				m.addLag(sumLag(byTopic[topic]), key[0], key[1])

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // maxIncidents limits the response of /admin/v1/incidents.
@@ -138,11 +138,11 @@ func (s *Server) serveJSON(w http.ResponseWriter, r *http.Request, e endpoint) {
 	var known *statusError
 	switch {
 	case errors.As(err, &known):
-		http.Error(w, humanize.EscapeUnprintable(err.Error()), known.status)
+		http.Error(w, advice.Escape(err.Error()), known.status)
 		return
 	case err != nil:
 		s.log.Warn("admin request failed", "kind", e.kind, "error", err)
-		http.Error(w, humanize.EscapeUnprintable(err.Error()), http.StatusInternalServerError)
+		http.Error(w, advice.Escape(err.Error()), http.StatusInternalServerError)
 		return
 	}
 	kind := e.kind
@@ -151,12 +151,12 @@ func (s *Server) serveJSON(w http.ResponseWriter, r *http.Request, e endpoint) {
 	}
 	body, err := json.Marshal(envelope{Kind: "chronik/" + kind, Version: 1, Data: value})
 	if err != nil {
-		http.Error(w, humanize.EscapeUnprintable(err.Error()), http.StatusInternalServerError)
+		http.Error(w, advice.Escape(err.Error()), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	_, _ = w.Write(append(humanize.EscapeJSON(body), '\n')) // a client that disconnected is not worth logging
+	_, _ = w.Write(append(advice.EscapeJSON(body), '\n')) // a client that disconnected is not worth logging
 }
 
 type envelope struct {

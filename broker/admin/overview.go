@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -188,13 +189,13 @@ func diagnose(o *Overview, groups []GroupRow, newest *Sample, command string) []
 	for i := range groups {
 		g := &groups[i]
 		if g.PastEnd > 0 {
-			report(LevelWarning, "chronik group describe "+humanize.ShellQuote(g.Name),
+			report(LevelWarning, "chronik group describe "+advice.Quote(g.Name),
 				"Group %s has committed offsets past the "+
 					"end of %s, because records were truncated: reset its offsets.", g.Name,
 				humanize.Count(g.PastEnd, "partition"))
 		}
 		if g.Lag >= lagThreshold && (g.Trend == FallingBehind || (g.Trend == Stalled && g.Members > 0)) {
-			report(LevelWarning, "chronik group describe "+humanize.ShellQuote(g.Name)+" --for 10s",
+			report(LevelWarning, "chronik group describe "+advice.Quote(g.Name)+" --for 10s",
 				"Group %s %s: its lag is %d records.", g.Name, g.Trend, g.Lag)
 		}
 	}
@@ -215,7 +216,7 @@ func diagnoseDisk(o *Overview, report func(Level, string, string, ...any)) {
 		free = float64(n.DiskFree) / float64(n.DiskTotal)
 	}
 	left := time.Duration(math.Min(o.DiskFullIn, 1e9) * float64(time.Second))
-	next := "df -h " + humanize.ShellQuote(n.Directory)
+	next := "df -h " + advice.Quote(n.Directory)
 	switch {
 	case n.DiskFull:
 		report(LevelCritical, next,
@@ -345,7 +346,7 @@ func (s *Server) buildOverview(src Source) *Overview {
 	if recent := s.history.samplesSince(o.Time - 3*SampleInterval.Milliseconds()); len(recent) > 0 {
 		newest = &recent[len(recent)-1]
 	}
-	o.Diagnostics = diagnose(o, rows, newest, "chronik doctor --live "+humanize.ShellQuote(snap.Directory))
+	o.Diagnostics = diagnose(o, rows, newest, "chronik doctor --live "+advice.Quote(snap.Directory))
 	return o
 }
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/textfile"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -60,7 +60,7 @@ func (t *Token) reloadLocked() error {
 	t.text, t.sum = string(text), sha256.Sum256([]byte(token))
 	if info, err := os.Stat(t.path); err == nil && info.Mode().Perm()&0o044 != 0 && runtime.GOOS != "windows" {
 		t.logger.Warn("the admin token file is readable by other users", "file", t.path, "next",
-			"chmod 600 "+humanize.ShellQuote(t.path))
+			"chmod 600 "+advice.Quote(t.path))
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (t *Token) reloadLocked() error {
 func checkToken(token, path string) error {
 	switch {
 	case token == "":
-		return fmt.Errorf("is empty; generate a token: openssl rand -hex 32 > %s", humanize.ShellQuote(path))
+		return fmt.Errorf("is empty; generate a token: openssl rand -hex 32 > %s", advice.Quote(path))
 	case strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return errors.New(
 			"has more than one word, or characters that are invalid in an HTTP header; use a single word of ASCII")

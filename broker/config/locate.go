@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -78,10 +78,10 @@ func (n *NodeFiles) ServeCommand(dataDir string) string {
 	}
 	command := "chronik serve"
 	for _, file := range n.Files {
-		command += " --config " + humanize.ShellQuote(file)
+		command += " --config " + advice.Quote(file)
 	}
 	if !n.usesDataDir(dataDir) {
-		command += " --data-dir " + humanize.ShellQuote(dataDir)
+		command += " --data-dir " + advice.Quote(dataDir)
 	}
 	return command
 }

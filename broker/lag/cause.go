@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Sample is the state of a group at one moment.
@@ -258,7 +258,7 @@ func stalledCause(stalled []*Partition, othersKeepUp bool, seconds float64) *Cau
 		text += fmt.Sprintf("; it is at offset %d, and no member is assigned to it", p.FirstUnread)
 	}
 	return &Cause{StalledPartition, text, fmt.Sprintf("chronik consume %s --partition %d --from %d --count 1",
-		humanize.ShellQuote(p.Topic), p.Partition, p.FirstUnread)}
+		advice.Quote(p.Topic), p.Partition, p.FirstUnread)}
 }
 
 // skewedCause returns a cause if a partition gets most of the new records of its topic, and at least three times the
@@ -281,7 +281,7 @@ func skewedCause(p *Partition, changes []change) *Cause {
 		fmt.Sprintf("%s gets %d %% of the new records of its topic, more than one consumer reads", p.name(),
 			100*own/(own+others)),
 		fmt.Sprintf("look for a frequent key: chronik consume %s --partition %d --from %d --count 20 -o ndjson",
-			humanize.ShellQuote(p.Topic), p.Partition, p.FirstUnread),
+			advice.Quote(p.Topic), p.Partition, p.FirstUnread),
 	}
 }
 
@@ -294,7 +294,7 @@ func slowAdvice(s *Sample) string {
 }
 
 func watchCommand(s *Sample, window string) string {
-	return fmt.Sprintf("chronik group describe %s --for %s", humanize.ShellQuote(s.Group), window)
+	return fmt.Sprintf("chronik group describe %s --for %s", advice.Quote(s.Group), window)
 }
 
 // alsoFor returns a remark that a statement holds for n more partitions.

@@ -1,17 +1,11 @@
-// Package humanize formats values for messages: counts, byte sizes, shell words, untrusted text and spelling
-// suggestions.
+// Package humanize formats values for messages: counts, byte sizes, durations and spelling suggestions.
 //
-// With ShellQuote, a command in a message can be pasted into a shell as it is. Nearest suggests the closest name for a
-// mistyped one. EscapeUnprintable and EscapeJSON make names from clients safe to show in a terminal. All functions
-// depend only on their arguments.
+// Nearest suggests the closest name for a mistyped one. All functions depend only on their arguments.
 package humanize
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 )
 
 // Integer is the type of a count.
@@ -65,63 +59,6 @@ func Scale(n float64) (value float64, unit string) {
 		units = units[1:]
 	}
 	return n, units[0]
-}
-
-// ShellQuote quotes a path or name as one word of a POSIX shell. Unprintable characters are escaped, because when
-// pasted into a terminal they could end the line and start another command.
-func ShellQuote(word string) string {
-	if strings.ContainsFunc(word, isUnprintable) {
-		return quoteBytes(word)
-	}
-	if word != "" && !strings.ContainsFunc(word, func(r rune) bool {
-		return !strings.ContainsRune("/._-+:@%,=", r) && (r < '0' || r > '9') && (r < 'a' || r > 'z') &&
-			(r < 'A' || r > 'Z')
-	}) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
-// isUnprintable reports whether a character is invalid or not printable.
-func isUnprintable(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }
-
-// EscapeUnprintable replaces unprintable characters with escapes, so that a name chosen by a client stays on one line
-// and is fully visible in a terminal.
-func EscapeUnprintable(text string) string {
-	if !strings.ContainsFunc(text, isUnprintable) {
-		return text
-	}
-	var b strings.Builder
-	for len(text) > 0 {
-		r, size := utf8.DecodeRuneInString(text)
-		if isUnprintable(r) {
-			b.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
-		} else {
-			b.WriteString(text[:size])
-		}
-		text = text[size:]
-	}
-	return b.String()
-}
-
-// quoteBytes quotes a word that contains unprintable characters, using the $'...' syntax.
-func quoteBytes(word string) string {
-	quoted := []byte("$'")
-	for len(word) > 0 {
-		r, size := utf8.DecodeRuneInString(word)
-		switch {
-		case isUnprintable(r):
-			for _, c := range []byte(word[:size]) {
-				quoted = fmt.Appendf(quoted, `\%03o`, c)
-			}
-		case r == '\'' || r == '\\':
-			quoted = append(quoted, '\\', byte(r))
-		default:
-			quoted = append(quoted, word[:size]...)
-		}
-		word = word[size:]
-	}
-	return string(append(quoted, '\''))
 }
 
 // Nearest returns the name with the smallest edit distance from typed, and the alphabetically first one if there is a

@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/repair/replay"
 )
@@ -123,7 +124,7 @@ func (im *importer) noteLostCommits(plan *logPlan, l *offsetLoader) {
 	outdated := map[string]bool{}
 	for key, offset := range l.offsets {
 		if l.groups[key.group] && offset.RecordOffset < lostBelow {
-			outdated[humanize.ShellQuote(key.group)] = true
+			outdated[advice.Quote(key.group)] = true
 		}
 	}
 	im.note("%s has lost records, and it is unknown which groups had committed offsets in them; a group that has lost "+
@@ -172,7 +173,7 @@ func (im *importer) importOffsets(topic *metadata.Topic) error {
 		// A consumer with an offset after the log end would be reset, or would skip the next records.
 		if offset.Offset > end {
 			im.note("group %s had committed offset %d in %s, which ends at %d; it continues there",
-				humanize.ShellQuote(key.group), offset.Offset, key.partitionName, end)
+				advice.Quote(key.group), offset.Offset, key.partitionName, end)
 			offset.Offset, offset.LeaderEpoch = end, -1
 		}
 		// The time for which the cluster was down does not count towards offsets.retention.minutes.

@@ -14,7 +14,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/metadata/metapb"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // retentionKey is the cluster's default for retention.ms.
@@ -167,12 +167,12 @@ func (im *importer) importSettings() error {
 	}) {
 		switch {
 		case of.kind == groupResource:
-			settings := im.acceptSettings(of, "group "+humanize.ShellQuote(of.name),
+			settings := im.acceptSettings(of, "group "+advice.Quote(of.name),
 				func(ops []config.Op) error { _, _, err := im.defaults.AlterGroup(nil, ops); return err })
 			if err := im.metadata.apply(&metapb.AlterConfigs{
 				Resource: &metapb.AlterConfigs_Group{Group: of.name}, Sets: metadata.EncodeConfigs(settings),
 			}); err != nil {
-				im.note("the settings of group %s are left out: %v", humanize.ShellQuote(of.name), err)
+				im.note("the settings of group %s are left out: %v", advice.Quote(of.name), err)
 			}
 		case of.kind == brokerResource && of.name != "":
 			im.note("the settings of broker %s are left out: %s", of.name,

@@ -18,6 +18,7 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -202,7 +203,7 @@ func (t *Timeline) WriteText(w io.Writer) error {
 		lines = append(lines, "note: "+note)
 	}
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(w, humanize.EscapeUnprintable(line)); err != nil {
+		if _, err := fmt.Fprintln(w, advice.Escape(line)); err != nil {
 			return err
 		}
 	}

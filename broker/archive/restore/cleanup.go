@@ -7,6 +7,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -51,7 +52,7 @@ func FormatSettings(settings []*metapb.Config) string {
 	for _, c := range settings {
 		pairs = append(pairs, c.Key+"="+c.Value)
 	}
-	return humanize.EscapeUnprintable(strings.Join(pairs, ", "))
+	return advice.Escape(strings.Join(pairs, ", "))
 }
 
 // describeCleanup returns the lines of Describe about retention and compaction.

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -63,7 +64,7 @@ func (p *Plan) Describe() []string {
 		{"offsets that will be used again", reused},
 	} {
 		if len(list.items) > 0 {
-			lines = append(lines, list.what+": "+humanize.EscapeUnprintable(humanize.FirstFew(list.items, maxNamed)))
+			lines = append(lines, list.what+": "+advice.Escape(humanize.FirstFew(list.items, maxNamed)))
 		}
 	}
 	lines = append(lines, p.describeCleanup()...)

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -100,11 +100,11 @@ func (d *directory) explain(err error) error {
 func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)
 	if errors.Is(err, fs.ErrNotExist) {
-		advice := "check the path, and that its file system is mounted"
+		hint := "check the path, and that its file system is mounted"
 		if !d.options.ReadOnly {
-			advice += ", or create it for a new archive: mkdir -p " + humanize.ShellQuote(d.root)
+			hint += ", or create it for a new archive: mkdir -p " + advice.Quote(d.root)
 		}
-		return describe(fs.ErrNotExist, "the directory does not exist; %s", advice)
+		return describe(fs.ErrNotExist, "the directory does not exist; %s", hint)
 	} else if err == nil && !info.IsDir() {
 		return errors.New("the path is a file; name the directory that holds manifests/ and packs/")
 	}

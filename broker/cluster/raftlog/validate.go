@@ -12,7 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // loader validates the Contents that were read, and works out the state that the node starts with.
@@ -271,7 +271,7 @@ func (l *loader) resetLog(entry *LogEntry) {
 func (l *loader) damageError(file string, offset int64, reason, lost string) *DamageError {
 	return &DamageError{
 		File: file, Offset: offset, Reason: reason, Lost: lost,
-		Next: "chronik doctor " + humanize.ShellQuote(filepath.Dir(l.opts.Dir)),
+		Next: "chronik doctor " + advice.Quote(filepath.Dir(l.opts.Dir)),
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -73,7 +73,7 @@ func (e *Event) marshalLine(node int32) []byte {
 	if err != nil {
 		return nil
 	}
-	return append(humanize.EscapeJSON(text), '\n')
+	return append(advice.EscapeJSON(text), '\n')
 }
 
 // run is the writer goroutine.

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/storage/statefile"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -184,7 +184,7 @@ func (d *Dir) createIdentity(o Options) error {
 			// The existing files record the old directory ID, so a new identity would make all of them foreign.
 			return fmt.Errorf("open data directory %s: it %w (it contains %s); restore identity.0 or identity.1 from "+
 				"a backup, or rebuild them: chronik repair plan --dir %s",
-				d.path, ErrNoIdentity, e.Name(), humanize.ShellQuote(d.path))
+				d.path, ErrNoIdentity, e.Name(), advice.Quote(d.path))
 		case !isIgnorableName(e.Name()):
 			next := "choose an empty directory"
 			if slices.ContainsFunc(entries, func(e fs.FileInfo) bool { return e.Name() == "meta.properties" }) {
@@ -255,7 +255,7 @@ func loadIdentity(fsys vfs.FS, path string) (*statefile.File, error) {
 	// Only corruption is reported as a lost identity. After an I/O error, the copies may still be intact.
 	if errors.As(err, &bad) && bad.Unwrap() == nil {
 		return nil, fmt.Errorf("open data directory %s: it %w; restore identity.0 or identity.1 from a backup, or "+
-			"rebuild them: chronik repair plan --dir %s: %w", path, ErrNoIdentity, humanize.ShellQuote(path), err)
+			"rebuild them: chronik repair plan --dir %s: %w", path, ErrNoIdentity, advice.Quote(path), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)

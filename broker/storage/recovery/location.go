@@ -8,7 +8,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -26,12 +26,12 @@ func (l *location) walDir() string    { return filepath.Join(l.dir, datadir.WALD
 func (l *location) topicsDir() string { return filepath.Join(l.dir, datadir.TopicsDir) }
 
 // verifyCommand returns the command to run after recovery has failed.
-func (l *location) verifyCommand() string { return "chronik wal verify " + humanize.ShellQuote(l.dir) }
+func (l *location) verifyCommand() string { return "chronik wal verify " + advice.Quote(l.dir) }
 
 // doctorCommand returns the next step for a reader of the report or the incident log. It works whether or not the node
 // is running.
 func (l *location) doctorCommand() string {
-	return "chronik doctor --live " + humanize.ShellQuote(l.dir)
+	return "chronik doctor --live " + advice.Quote(l.dir)
 }
 
 // relativePath returns a path relative to the data directory, for reports.

@@ -13,7 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -73,7 +73,7 @@ func (s *Survey) loadCheckpoint(policy Policy) error {
 		return fmt.Errorf("recover %s: %w", s.dir, err)
 	} else if !exists {
 		return fmt.Errorf("recover %s: %w: %s does not exist; restore it, or run chronik repair plan --dir %s", s.dir,
-			ErrNoWAL, s.walDir(), humanize.ShellQuote(s.dir))
+			ErrNoWAL, s.walDir(), advice.Quote(s.dir))
 	}
 	checkpoint, file, err := logstate.LoadCheckpoint(s.fs, s.dir, s.dirID)
 	var version *statefile.VersionError

@@ -13,7 +13,7 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Command returns `chronik archive`.
@@ -69,9 +69,9 @@ func (s *source) open(ctx context.Context, url string) (*archive.Archive, error)
 
 // command returns the command line of a subcommand for this archive.
 func (s *source) command(name string) string {
-	line := "chronik archive " + name + " " + humanize.ShellQuote(s.url)
+	line := "chronik archive " + name + " " + advice.Quote(s.url)
 	if s.keyFile != "" {
-		line += " --key-file " + humanize.ShellQuote(s.keyFile)
+		line += " --key-file " + advice.Quote(s.keyFile)
 	}
 	return line
 }

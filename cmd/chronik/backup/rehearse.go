@@ -21,6 +21,7 @@ import (
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -105,12 +106,12 @@ func (o *rehearseOptions) rehearse(ctx context.Context, a *output.App, url strin
 		when, at = restore.When{Point: plan.Point}, fmt.Sprint(plan.Point)
 	}
 	r := &rehearsal{URL: o.url, Plan: plan}
-	r.Command = fmt.Sprintf("chronik serve --restore %s --at %s", humanize.ShellQuote(o.url), humanize.ShellQuote(at))
+	r.Command = fmt.Sprintf("chronik serve --restore %s --at %s", advice.Quote(o.url), advice.Quote(at))
 	if n := len(plan.Incomplete()); n > 0 {
 		r.Command += fmt.Sprintf(" --accept-loss %d", n)
 	}
 	if o.keyFile != "" {
-		r.Command += " --set " + humanize.ShellQuote("chronik.archive.key.file="+o.keyFile)
+		r.Command += " --set " + advice.Quote("chronik.archive.key.file="+o.keyFile)
 	}
 	if !o.planOnly {
 		r.Result, err = o.restoreToTemporaryNode(ctx, a, plan, when)

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
@@ -198,7 +199,7 @@ func (st *clusterStatus) writeText(w io.Writer) error {
 			which, _ := kafkatext.Nodes(p.Nodes)
 			fmt.Fprint(w, which, ": ")
 		}
-		fmt.Fprintln(w, humanize.EscapeUnprintable(p.Text))
+		fmt.Fprintln(w, advice.Escape(p.Text))
 	}
 	writeField(w, "archive", "%s", r.URL)
 	if r.Writer >= 0 && r.Manifest > 0 {

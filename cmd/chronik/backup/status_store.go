@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -143,7 +144,7 @@ func (st *storeStatus) err() error {
 }
 
 func writeField(w io.Writer, name, format string, args ...any) {
-	fmt.Fprintf(w, "%-12s%s\n", name+":", humanize.EscapeUnprintable(fmt.Sprintf(format, args...)))
+	fmt.Fprintf(w, "%-12s%s\n", name+":", advice.Escape(fmt.Sprintf(format, args...)))
 }
 
 // maxNamed limits the topics or partitions that one line names.

@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -326,13 +327,13 @@ func writeAbridged[T any](w io.Writer, items []T, line func(T) string) {
 
 func writeFindings(w io.Writer, findings []objectFinding) {
 	writeAbridged(w, findings, func(f objectFinding) string {
-		return output.Colorize(w, string(f.Verdict)) + ": " + humanize.EscapeUnprintable(f.Object+": "+f.Reason)
+		return output.Colorize(w, string(f.Verdict)) + ": " + advice.Escape(f.Object+": "+f.Reason)
 	})
 }
 
 func writeSteps(w io.Writer, steps []string) error {
 	for _, step := range steps {
-		if _, err := fmt.Fprintln(w, "next: "+humanize.EscapeUnprintable(step)); err != nil {
+		if _, err := fmt.Fprintln(w, "next: "+advice.Escape(step)); err != nil {
 			return err
 		}
 	}

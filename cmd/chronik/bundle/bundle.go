@@ -21,6 +21,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/walinspect/allowlist"
 	"chronik.dev/chronik/walinspect/timeline"
@@ -211,7 +212,7 @@ func (s *Summary) readme() []byte {
 func (s *Summary) WriteText(w io.Writer) error {
 	fmt.Fprintf(w, "wrote %s: %s, %s\n", s.File, humanize.Count(len(s.Files), "file"), humanize.Size(s.Size))
 	for _, missing := range s.Missing {
-		fmt.Fprintln(w, "not collected:", humanize.EscapeUnprintable(missing))
+		fmt.Fprintln(w, "not collected:", advice.Escape(missing))
 	}
 	_, err := fmt.Fprintln(w, "The bundle names topics, groups, principals and hosts. It holds no records and no secrets.")
 	return err

@@ -16,7 +16,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
@@ -174,7 +174,7 @@ func (s Settings) fileWarnings() (warnings []string) {
 		// Windows has no permission bits.
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o004 != 0 && runtime.GOOS != "windows" {
 			warnings = append(warnings, fmt.Sprintf("%s holds a secret and is world-readable; run: chmod 600 %s", path,
-				humanize.ShellQuote(path)))
+				advice.Quote(path)))
 		}
 	}
 	return warnings

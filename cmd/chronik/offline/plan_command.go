@@ -14,7 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 )
@@ -125,7 +125,7 @@ func (opts *planOptions) recordInvocation(cmd *cobra.Command, args []string) {
 func (opts *planOptions) commandLine() string {
 	line := "chronik " + opts.verb + " " + repair.Location{Dir: opts.dir, Repairs: opts.repairs}.Flags()
 	for _, arg := range opts.args {
-		line += " " + humanize.ShellQuote(arg)
+		line += " " + advice.Quote(arg)
 	}
 	return line
 }
@@ -220,7 +220,7 @@ func outlineOf(p *repair.Plan) *planOutline {
 func (p planResult) writeText(w io.Writer) error {
 	if p.Plan == nil {
 		_, err := fmt.Fprintf(w, "%s\nTo check for other problems: chronik doctor %s\n", p.Nothing,
-			humanize.ShellQuote(p.at.Dir))
+			advice.Quote(p.at.Dir))
 		return err
 	}
 	if err := p.Plan.writeText(w); err != nil {

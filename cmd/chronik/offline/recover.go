@@ -12,7 +12,7 @@ import (
 
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/repair/quorum"
@@ -139,7 +139,7 @@ func (*survivorsText) Item(w io.Writer, item any) error {
 func (t *survivorsText) Summary(w io.Writer, _ any) error {
 	_, err := fmt.Fprintf(w,
 		"Written to %s. Once you have collected from all survivors: chronik recover plan --out plan.json %s\n", t.out,
-		humanize.ShellQuote(t.out))
+		advice.Quote(t.out))
 	return err
 }
 
@@ -245,10 +245,10 @@ func (r recoveryText) writeText(w io.Writer) error {
 		dir := "DIR"
 		for _, s := range r.survivors {
 			if s.Member == m {
-				dir = humanize.ShellQuote(s.Path)
+				dir = advice.Quote(s.Path)
 			}
 		}
-		fmt.Fprintf(w, "  %s: chronik recover apply --dir %s %s\n", m, dir, humanize.ShellQuote(r.file))
+		fmt.Fprintf(w, "  %s: chronik recover apply --dir %s %s\n", m, dir, advice.Quote(r.file))
 	}
 	return nil
 }

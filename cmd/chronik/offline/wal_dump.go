@@ -15,7 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -113,7 +113,7 @@ func (o *walDumpOptions) run(
 			ofTopic = " of topic " + o.topic
 		}
 		return output.Errorf(output.ExitNotFound, "%s has no partition %d%s; chronik wal scan %s lists its contents",
-			target.Path, o.partition, ofTopic, humanize.ShellQuote(target.Path))
+			target.Path, o.partition, ofTopic, advice.Quote(target.Path))
 	}
 	bar.Clear()
 	return p.Close(sum)

@@ -21,6 +21,7 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/acltext"
 	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/humanize"
@@ -247,7 +248,7 @@ func (o *walReplayOptions) explainRejection(ctx context.Context, d *dial.Dialer,
 	if errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		principal := acltext.FormatPrincipal(acltext.ParsePrincipal(cmp.Or(d.Principal(ctx, o.to), "PRINCIPAL")))
 		return fmt.Errorf("%w; an administrator can grant access: chronik acl allow %s read,write,create 'topic:*'",
-			err, humanize.ShellQuote(principal))
+			err, advice.Quote(principal))
 	}
 	if (errors.Is(err, replay.ErrUnreachable) || errors.Is(err, kerr.SaslAuthenticationFailed)) && ctx.Err() == nil {
 		return d.Explain(o.to, err)
@@ -370,7 +371,7 @@ func writeDamage(r *replay.DirReport, w io.Writer) {
 		fmt.Fprintf(w, "the damage is repaired in %s: consumers skip the lost offsets and aborted records\n", r.Out)
 	} else if len(r.Lost)+len(r.Unreadable) > 0 {
 		fmt.Fprintf(w, "%s keeps the damage, because its node can resync from other replicas; only if none is left: "+
-			"chronik repair plan --dir %s\n", r.Out, humanize.ShellQuote(r.Out))
+			"chronik repair plan --dir %s\n", r.Out, advice.Quote(r.Out))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/kafkaimport"
@@ -72,7 +73,7 @@ func importReportText(r *kafkaimport.Report, w io.Writer) error {
 		output.Pluralize(r.ACLs, "ACL"), output.Pluralize(r.Users, "user"), output.Pluralize(r.Quotas, "quota"),
 		r.Seconds)
 	for _, note := range r.Notes {
-		fmt.Fprintln(w, "note:", humanize.EscapeUnprintable(note))
+		fmt.Fprintln(w, "note:", advice.Escape(note))
 	}
 	if committed > 0 {
 		fmt.Fprintf(w, "note: wrote %s for transactions that Kafka had decided to commit\n",
@@ -90,7 +91,7 @@ func importReportText(r *kafkaimport.Report, w io.Writer) error {
 		fmt.Fprintln(w, "note: ACLs and users take effect only if the node has authorizer.class.name and a SASL "+
 			"listener; see docs/migrate.md")
 	}
-	next := "chronik serve --data-dir " + humanize.ShellQuote(r.Out)
+	next := "chronik serve --data-dir " + advice.Quote(r.Out)
 	if r.Identity.NodeID != defaultNodeID {
 		next += fmt.Sprintf(" --node-id %d", r.Identity.NodeID)
 	}

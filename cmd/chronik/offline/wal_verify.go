@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/walinspect"
 )
@@ -161,7 +162,7 @@ func verificationText(s *walinspect.Verification, w io.Writer) error {
 		if s.Live {
 			live = "--live "
 		}
-		_, err = fmt.Fprintf(w, "next: chronik doctor %s%s\n", live, humanize.ShellQuote(s.Target))
+		_, err = fmt.Fprintf(w, "next: chronik doctor %s%s\n", live, advice.Quote(s.Target))
 	}
 	return err
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/olekukonko/tablewriter"
 	"github.com/olekukonko/tablewriter/tw"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // App holds the standard streams and the output format of a command.
@@ -196,7 +196,7 @@ func Marshal(v any) ([]byte, error) {
 	if err := enc.Encode(v); err != nil {
 		return nil, err
 	}
-	return humanize.EscapeJSON([]byte(strings.TrimSuffix(b.String(), "\n"))), nil
+	return advice.EscapeJSON([]byte(strings.TrimSuffix(b.String(), "\n"))), nil
 }
 
 // maxTableRows is the number of rows above which a table is printed as tab-separated text. Aligning columns costs
@@ -214,7 +214,7 @@ type Table struct {
 // Row adds a row. Unprintable characters, such as escape codes in a client-chosen name, are escaped.
 func (t *Table) Row(cells ...string) error {
 	for i, cell := range cells {
-		cells[i] = humanize.EscapeUnprintable(cell)
+		cells[i] = advice.Escape(cell)
 	}
 	if t.tabSeparated {
 		return t.writeTabSeparated(cells)

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -148,7 +149,7 @@ func explainRestore(err error) error {
 		return failure // these errors have their next step
 	case archive.IsDamage(err):
 		next = "to find the points that are intact, run: chronik archive verify --deep " +
-			humanize.ShellQuote(failure.URL)
+			advice.Quote(failure.URL)
 		if failure.HasBegun {
 			next = "another point needs empty data directories on all nodes; " + next
 		}

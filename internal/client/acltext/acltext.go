@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -274,7 +275,7 @@ func (s *Selection) Matches(b acl.Binding, exactly bool) bool {
 func AllowCommand(user string, o acl.Operation, r Resource) string {
 	principal := "PRINCIPAL"
 	if user != "" {
-		principal = humanize.ShellQuote(FormatPrincipal(ParsePrincipal(user)))
+		principal = advice.Quote(FormatPrincipal(ParsePrincipal(user)))
 	}
-	return fmt.Sprintf("chronik acl allow %s %s %s", principal, formatOperation(o), humanize.ShellQuote(r.String()))
+	return fmt.Sprintf("chronik acl allow %s %s %s", principal, formatOperation(o), advice.Quote(r.String()))
 }

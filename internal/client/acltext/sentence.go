@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Entry is a binding with Kafka's field names, for JSON output.
@@ -105,6 +105,6 @@ func formatSentence(same []acl.Binding) string {
 		text = strings.Join(actions[:last], ", ") +
 			map[bool]string{true: " or ", false: " and "}[b.Permission == acl.Deny] + text
 	}
-	return humanize.EscapeUnprintable(who + may + text + " " + Resource{b.Resource, b.Pattern, b.Name}.nounPhrase() +
+	return advice.Escape(who + may + text + " " + Resource{b.Resource, b.Pattern, b.Name}.nounPhrase() +
 		from)
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
@@ -162,7 +163,7 @@ func (r *Report) unreadClause(t Topic) string {
 		}
 		text += " may lose unread records, because the estimate assumes records of equal size"
 	}
-	return humanize.EscapeUnprintable(text)
+	return advice.Escape(text)
 }
 
 // String returns the group with its count, as in "audit: 12".
@@ -172,7 +173,7 @@ func (r *Report) unknownClause() string {
 	if len(r.Unknown) == 0 {
 		return ""
 	}
-	return humanize.EscapeUnprintable("; the check is incomplete: " + strings.Join(r.Unknown, "; "))
+	return advice.Escape("; the check is incomplete: " + strings.Join(r.Unknown, "; "))
 }
 
 // describe returns the object of a sentence such as "retention.ms=7 deletes ...". qualifier precedes each count, as

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // Explain returns an error that says why a connection to address failed and how to fix it, or nil if the failure is
@@ -53,7 +53,7 @@ func (d *Dialer) ExplainRejection(address string, err error) error {
 		return exit.Errorf(exit.Denied, "%s rejected user %s: wrong username or password; correct "+
 			"sasl.jaas.config in %s, or ask an administrator to reset the password: chronik user set %s; if no "+
 			"administrator can authenticate, see \"Locked out\" in docs/security.md",
-			address, d.settings.User, d.file, humanize.ShellQuote(d.settings.User))
+			address, d.settings.User, d.file, advice.Quote(d.settings.User))
 	}
 	return nil
 }

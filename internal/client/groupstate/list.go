@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -86,12 +87,12 @@ func (g *Group) memberCount() string {
 func (g *Group) describeWithoutOffsets() []string {
 	first := fmt.Sprintf("group %s: %s, %s, lag unknown, %s protocol, coordinator %d", g.Group, g.State,
 		g.memberCount(), g.Type, g.Coordinator)
-	return []string{humanize.EscapeUnprintable(first), g.OffsetsUnknownReason()}
+	return []string{advice.Escape(first), g.OffsetsUnknownReason()}
 }
 
 // OffsetsUnknownReason explains why a group with OffsetsUnknown has no offsets to show or change.
 func (g *Group) OffsetsUnknownReason() string {
-	return humanize.EscapeUnprintable(fmt.Sprintf(
+	return advice.Escape(fmt.Sprintf(
 		"chronik cannot read or change the offsets of %s group %s; use Apache Kafka's tool for that group type",
 		g.Type, g.Group))
 }

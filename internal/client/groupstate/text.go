@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/coordinator/group"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -30,7 +31,7 @@ func (g *Group) Heading() []string {
 	}
 	lines := []string{fmt.Sprintf("%s, coordinator %d", first, g.Coordinator)}
 	for _, text := range g.explanation() {
-		lines = append(lines, humanize.EscapeUnprintable(text))
+		lines = append(lines, advice.Escape(text))
 	}
 	return lines
 }
@@ -39,7 +40,7 @@ func (g *Group) Heading() []string {
 func (g *Group) MemberNotes() (lines []string) {
 	for _, m := range g.Members {
 		for _, note := range m.notes(g) {
-			lines = append(lines, humanize.EscapeUnprintable(fmt.Sprintf("member %s at %s %s", m.Member, m.Host, note)))
+			lines = append(lines, advice.Escape(fmt.Sprintf("member %s at %s %s", m.Member, m.Host, note)))
 		}
 	}
 	return lines

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // advise fills st.Next with the steps that an operator should take, most urgent first.
@@ -87,7 +87,7 @@ func (st *Status) adviseMissingNodes(meta *kadm.Metadata) []int32 {
 	for _, c := range st.Conditions {
 		if len(c.Stopped) > 0 && c.Next != "" {
 			restartable = without(restartable, c.Stopped)
-			st.addStep("%s", humanize.EscapeUnprintable(c.Next))
+			st.addStep("%s", advice.Escape(c.Next))
 		}
 	}
 	if len(restartable) > 0 {

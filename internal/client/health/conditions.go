@@ -7,8 +7,8 @@ import (
 	"strconv"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // addConditions merges the conditions that the nodes report with those that this client observes, which Apache Kafka
@@ -61,7 +61,7 @@ func describeConditions(sorted []condition.Condition) (lines []string) {
 		if i+1 < len(sorted) && sorted[i+1].Text == c.Text {
 			continue
 		}
-		line := humanize.EscapeUnprintable(c.Text)
+		line := advice.Escape(c.Text)
 		if len(nodes) > 0 {
 			which, _ := kafkatext.Nodes(nodes)
 			line = which + ": " + line
@@ -78,7 +78,7 @@ func conditionSteps(all []condition.Condition) (steps []string) {
 		if c.Kind == condition.NoQuorum || c.Kind == condition.NotInSync {
 			continue
 		}
-		if next := humanize.EscapeUnprintable(c.Next); next != "" && !slices.Contains(steps, next) {
+		if next := advice.Escape(c.Next); next != "" && !slices.Contains(steps, next) {
 			steps = append(steps, next)
 		}
 	}

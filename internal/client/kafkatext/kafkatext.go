@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
@@ -113,9 +114,9 @@ func Duration(seconds float64) string {
 // CommandLine returns a command with one argument and its flags, in an order that also works if the argument begins
 // with a dash.
 func CommandLine(command, argument string, flags ...string) string {
-	words := slices.Concat([]string{command, humanize.ShellQuote(argument)}, flags)
+	words := slices.Concat([]string{command, advice.Quote(argument)}, flags)
 	if strings.HasPrefix(argument, "-") {
-		words = slices.Concat([]string{command}, flags, []string{"--", humanize.ShellQuote(argument)})
+		words = slices.Concat([]string{command}, flags, []string{"--", advice.Quote(argument)})
 	}
 	return strings.Join(words, " ")
 }

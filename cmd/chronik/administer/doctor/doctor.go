@@ -17,9 +17,9 @@ import (
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // Doctor implements offline.ClusterDoctor.
@@ -168,7 +168,7 @@ func (r *Report) WriteText(w io.Writer) error {
 		lines = append(lines, "not checked: "+unchecked)
 	}
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(w, humanize.EscapeUnprintable(line)); err != nil {
+		if _, err := fmt.Fprintln(w, advice.Escape(line)); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/grouplag"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
@@ -51,7 +52,7 @@ func (r *Report) checkGroups(s *session.Session) {
 	if len(unknown) > 0 {
 		r.Unchecked = append(r.Unchecked, fmt.Sprintf("the unread records of %s, which needs their leaders, and Read "+
 			"and DescribeConfigs on their topics; see chronik group describe %s", output.Pluralize(len(unknown), "group"),
-			humanize.ShellQuote(unknown[0])))
+			advice.Quote(unknown[0])))
 	}
 }
 
@@ -59,7 +60,7 @@ func groupWarnings(g *groupstate.Group) (warnings []Warning) {
 	warn := func(kind, format string, args ...any) {
 		warnings = append(warnings, Warning{
 			Kind: kind, Group: g.Group, Text: fmt.Sprintf(format, args...),
-			Next: []string{"chronik group describe " + humanize.ShellQuote(g.Group)},
+			Next: []string{"chronik group describe " + advice.Quote(g.Group)},
 		})
 	}
 	var expired int64

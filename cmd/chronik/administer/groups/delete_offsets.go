@@ -15,9 +15,9 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // undoClause ends the warning before committed offsets are deleted.
@@ -120,7 +120,7 @@ func (o *deleteOffsetsOptions) selectOffsets(
 	}
 	notFound := func(what string) error {
 		return output.Errorf(output.ExitNotFound, "group %s has no committed offset for %s; 'chronik group describe "+
-			"%s' lists its offsets", g.Group, what, humanize.ShellQuote(g.Group))
+			"%s' lists its offsets", g.Group, what, advice.Quote(g.Group))
 	}
 	for _, text := range o.topics {
 		topic, numbers, err := parseTopicFlag("--topic", text)

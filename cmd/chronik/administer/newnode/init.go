@@ -24,7 +24,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 const (
@@ -214,7 +214,7 @@ func (o *initOptions) plan() (*plannedCluster, error) {
 		if len(o.hosts) > 0 {
 			n.Config, n.host = filepath.Join(root, name, propertiesFile), o.hosts[i]
 		}
-		n.Command = "chronik serve --config " + humanize.ShellQuote(n.Config)
+		n.Command = "chronik serve --config " + advice.Quote(n.Config)
 		settings := o.nodeProperties(i, &n, filepath.Join(root, name))
 		cfg := config.New()
 		if err := errors.Join(cfg.LoadProperties(n.Config, []byte(settings)), cfg.Validate()); err != nil {
@@ -405,8 +405,8 @@ func (c *plannedCluster) writeText(w io.Writer) error {
 			c.Client)
 		_, err := fmt.Fprintf(w, "Then check the cluster from another terminal:\n  export %s=%s\n  chronik cluster "+
 			"status\n  chronik user set alice\n  chronik acl allow alice --producer topic:orders\n"+
-			"  export %s=%s\n  chronik top --admin https://%s\n", usage.EnvCommandConfig, humanize.ShellQuote(c.Client),
-			usage.EnvAdminToken, humanize.ShellQuote(c.Token), c.Nodes[0].Admin)
+			"  export %s=%s\n  chronik top --admin https://%s\n", usage.EnvCommandConfig, advice.Quote(c.Client),
+			usage.EnvAdminToken, advice.Quote(c.Token), c.Nodes[0].Admin)
 		return err
 	}
 	_, err := fmt.Fprintf(w, "Then check the cluster from another terminal:\n  export %s=%s\n  chronik cluster "+

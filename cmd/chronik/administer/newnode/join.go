@@ -16,7 +16,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Options describes a node to be added to a running cluster.
@@ -107,7 +107,7 @@ func (o *Options) plan(nodes []RunningNode) (*plannedCluster, *Added, error) {
 		ID: int(o.ID), Config: filepath.Join(o.Dir, name, propertiesFile), Data: filepath.Join(root, name, "data"),
 		Rack: o.Rack,
 	}
-	n.Command = "chronik serve --config " + humanize.ShellQuote(n.Config)
+	n.Command = "chronik serve --config " + advice.Quote(n.Config)
 
 	addressSettings, advertisedPeer := planAddresses(&n, o.withPrepared(nodes, false), host)
 	peers, err := peerAddresses(o.withPrepared(nodes, true), host)

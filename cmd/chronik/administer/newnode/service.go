@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // The packaged service reads serviceDir/servicePropertiesFile.
@@ -41,6 +41,6 @@ func (c *plannedCluster) planServiceFile(n *plannedNode, settings string) {
 
 // serviceStep says how to run a node under the packaged service.
 func (n *plannedNode) serviceStep() string {
-	return "cd " + humanize.ShellQuote(filepath.Base(filepath.Dir(n.Config))) + " && " + n.Install +
+	return "cd " + advice.Quote(filepath.Base(filepath.Dir(n.Config))) + " && " + n.Install +
 		" && sudo systemctl enable --now chronik"
 }

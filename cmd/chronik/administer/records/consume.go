@@ -19,9 +19,9 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 type consumeOptions struct {
@@ -272,7 +272,7 @@ func (o *consumeOptions) applyCommittedOffsets(
 			return output.Refusedf("refused: group %s committed offset %d of %s-%d, which ends at %d: the log was "+
 				"truncated or restored to an older state, and the group would skip the records written since; "+
 				"reset its offset: chronik group reset-offsets %s --topic %s:%d --to OFFSET --apply", o.group,
-				*p.Committed, topic, p.Partition, *p.End, humanize.ShellQuote(o.group), topic, p.Partition)
+				*p.Committed, topic, p.Partition, *p.End, advice.Quote(o.group), topic, p.Partition)
 		}
 		b.Offset = *p.Committed
 		all[p.Partition] = b

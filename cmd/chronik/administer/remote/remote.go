@@ -15,9 +15,9 @@ import (
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // ClientOptions holds the connection flags of every command that talks to a cluster.
@@ -75,7 +75,7 @@ func (o *ClientOptions) clusterFlags() (cluster, credentials string) {
 		if value == "" {
 			return ""
 		}
-		return " " + name + " " + humanize.ShellQuote(value)
+		return " " + name + " " + advice.Quote(value)
 	}
 	cluster = flag("--context", o.context)
 	usual, err := contexts.Resolve("", contexts.Settings{})

@@ -20,11 +20,11 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // PartitionCommand returns `chronik partition` with its subcommands.
@@ -96,16 +96,16 @@ An unclean election shows what will be lost and asks for confirmation; without a
 func commandLine(cmd *cobra.Command, args []string) string {
 	line := []string{cmd.CommandPath()}
 	for _, arg := range args {
-		line = append(line, humanize.ShellQuote(arg))
+		line = append(line, advice.Quote(arg))
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch list, isList := f.Value.(pflag.SliceValue); {
 		case f.Value.String() == "true":
 			line = append(line, "--"+f.Name)
 		case isList:
-			line = append(line, "--"+f.Name+"="+humanize.ShellQuote(strings.Join(list.GetSlice(), ",")))
+			line = append(line, "--"+f.Name+"="+advice.Quote(strings.Join(list.GetSlice(), ",")))
 		default:
-			line = append(line, "--"+f.Name+"="+humanize.ShellQuote(f.Value.String()))
+			line = append(line, "--"+f.Name+"="+advice.Quote(f.Value.String()))
 		}
 	})
 	return strings.Join(line, " ")

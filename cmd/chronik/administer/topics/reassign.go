@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/reassign"
 	"chronik.dev/chronik/internal/client/session"
@@ -141,7 +142,7 @@ func (o *reassignPlanOptions) printPlan(a *output.App, s *session.Session, plan 
 			}
 			next := "use --out FILE to save the plan"
 			if sum.File != "" {
-				next = "to start: chronik partition reassign apply " + humanize.ShellQuote(sum.File)
+				next = "to start: chronik partition reassign apply " + advice.Quote(sum.File)
 			}
 			_, err := fmt.Fprintf(w, "%s, %s to copy; %s\n", output.Pluralize(sum.Partitions, "partition"),
 				humanize.Size(sum.Bytes), next)
@@ -227,7 +228,7 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 	}
 	started, err := remote.ApplyPlan(a, s, st, plan, o.throttle)
 	if started && rollbackFile != "" {
-		remote.Notef(a, "to roll back: chronik partition reassign apply %s", humanize.ShellQuote(rollbackFile))
+		remote.Notef(a, "to roll back: chronik partition reassign apply %s", advice.Quote(rollbackFile))
 	}
 	return err
 }

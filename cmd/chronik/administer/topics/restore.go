@@ -21,6 +21,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
@@ -317,13 +318,13 @@ func fetchAndCommit(s *session.Session, req *kmsg.OffsetCommitRequest) error {
 }
 
 func (o *restoreOptions) applyCommand() string {
-	flags := []string{"--at " + humanize.ShellQuote(o.At)}
+	flags := []string{"--at " + advice.Quote(o.At)}
 	add := func(wanted bool, flag string) {
 		if wanted {
 			flags = append(flags, flag)
 		}
 	}
-	add(o.From != "", "--from "+humanize.ShellQuote(o.From))
+	add(o.From != "", "--from "+advice.Quote(o.From))
 	add(o.as != "", "--as="+o.as)
 	add(o.Replace, "--replace")
 	add(o.Groups, "--groups")
