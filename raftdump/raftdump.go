@@ -8,9 +8,9 @@
 //   - RecoverableState and Membership provide the input for repairs.
 //
 // Package raftlog decodes and validates each file by itself. This package checks the log, the HardState, the snapshots,
-// the identity and the WAL against each other. Each check has a code in Rules, which docs/recovery/raft.md explains.
-// The strongest check applies the entries between two snapshots to the older one and compares the result with the newer
-// one, byte for byte.
+// the identity and the WAL against each other. Each check has a code in Rules, which docs/internals/rules/raft.md
+// explains. The strongest check applies the entries between two snapshots to the older one and compares the result with
+// the newer one, byte for byte.
 //
 // The package never writes, and it continues after damage. A node can start with a Raft state exactly when Verify
 // reports nothing more severe than a notice or damage that startup repairs.

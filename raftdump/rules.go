@@ -2,8 +2,8 @@ package raftdump
 
 import "chronik.dev/chronik/broker/storage/finding"
 
-// Rules lists the codes of the checks that compare one part of the Raft state with another. docs/recovery/raft.md
-// explains each code.
+// Rules lists the codes of the checks that compare one part of the Raft state with another.
+// docs/internals/rules/raft.md explains each code.
 var Rules = []finding.Code{
 	finding.RaftIndexGap, finding.RaftCommit, finding.RaftTermOrder, finding.RaftEntry,
 	finding.RaftHeadOrder, finding.RaftHardStateOld, finding.RaftHardStateTerm, finding.RaftVote,

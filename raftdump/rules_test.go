@@ -11,10 +11,10 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 )
 
-// TestRulesAreDocumented compares Rules with the table in docs/recovery/raft.md, and checks that a transcript violates
-// each rule.
+// TestRulesAreDocumented compares Rules with the table in docs/internals/rules/raft.md, and checks that a transcript
+// violates each rule.
 func TestRulesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/recovery/raft.md")
+	page, err := os.ReadFile("../docs/internals/rules/raft.md")
 	must(t, err)
 	var documented []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(raft-[a-z-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
@@ -30,13 +30,13 @@ func TestRulesAreDocumented(t *testing.T) {
 	}
 	for _, r := range Rules {
 		if !slices.Contains(documented, r.String()) {
-			t.Errorf("docs/recovery/raft.md does not explain %s", r)
+			t.Errorf("docs/internals/rules/raft.md does not explain %s", r)
 		}
 		if r != finding.RaftStart && !strings.Contains(broken.String(), ": "+r.String()+"\n") {
 			t.Errorf("no transcript breaks %s", r)
 		}
 	}
 	if len(documented) != len(Rules) {
-		t.Errorf("docs/recovery/raft.md explains %d rules, there are %d", len(documented), len(Rules))
+		t.Errorf("docs/internals/rules/raft.md explains %d rules, there are %d", len(documented), len(Rules))
 	}
 }

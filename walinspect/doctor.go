@@ -32,7 +32,7 @@ type Diagnosis struct {
 
 // Problem groups the findings that have the same cause.
 type Problem struct {
-	Code      string          `json:"code"` // listed in docs/recovery/doctor.md
+	Code      string          `json:"code"` // listed in docs/recovery/reference.md
 	Verdict   finding.Verdict `json:"verdict"`
 	Diagnosis string          `json:"diagnosis"`
 	Findings  int             `json:"findings"`

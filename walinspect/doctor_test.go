@@ -45,7 +45,7 @@ var notices = map[finding.Code]string{
 var log0 = segment.Log.Name(0)
 
 // TestCausesAreComplete classifies every code with every verdict. It checks that each finding more severe than a notice
-// has a specific cause, and that each cause has a diagnosis, a command and a row in docs/recovery/doctor.md.
+// has a specific cause, and that each cause has a diagnosis, a command and a row in docs/recovery/reference.md.
 func TestCausesAreComplete(t *testing.T) {
 	disk := vfs.NewMem(1)
 	target := &Target{fs: newReadOnly(disk, nil), disk: disk, Kind: DataDir, Path: "DIR", Root: "DIR"}
@@ -107,11 +107,11 @@ func TestCausesAreComplete(t *testing.T) {
 			t.Errorf("a lost segment with remedy %d is %s, not %s", remedy, try(lost), want)
 		}
 	}
-	page, err := os.ReadFile("../docs/recovery/doctor.md")
+	page, err := os.ReadFile("../docs/recovery/reference.md")
 	must(t, err)
 	for _, c := range causes {
 		if !strings.Contains(string(page), "| `"+c.code+"` |") {
-			t.Errorf("docs/recovery/doctor.md does not explain %s", c.code)
+			t.Errorf("docs/recovery/reference.md does not explain %s", c.code)
 		}
 		if !seen[c.code] && c.code != "damaged" { // "damaged" is the fallback cause
 			t.Errorf("no finding leads to %s", c.code)

@@ -12,7 +12,7 @@ import (
 )
 
 // Rule is an invariant between the files of a data directory, as opposed to the checksums inside each file. A finding
-// that violates a rule carries the rule's code. docs/recovery/verify.md lists the same rules.
+// that violates a rule carries the rule's code. docs/internals/rules/files.md lists the same rules.
 type Rule struct {
 	Code      string
 	Invariant string // one sentence

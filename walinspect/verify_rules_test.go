@@ -12,11 +12,12 @@ import (
 	"chronik.dev/chronik/raftdump"
 )
 
-// TestRules compares the rules with docs/recovery/verify.md, and the Raft rules with docs/recovery/raft.md.
+// TestRules compares the rules with docs/internals/rules/files.md, and the Raft rules with
+// docs/internals/rules/raft.md.
 func TestRules(t *testing.T) {
-	page, err := os.ReadFile("../docs/recovery/verify.md")
+	page, err := os.ReadFile("../docs/internals/rules/files.md")
 	must(t, err)
-	raft, err := os.ReadFile("../docs/recovery/raft.md")
+	raft, err := os.ReadFile("../docs/internals/rules/raft.md")
 	must(t, err)
 	var want []string
 	for _, r := range Rules() {
@@ -29,7 +30,7 @@ func TestRules(t *testing.T) {
 		want = append(want, fmt.Sprintf("| `%s` | %s |", r.Code, r.Invariant))
 	}
 	if got := regexp.MustCompile("(?m)^\\| `.*$").FindAllString(string(page), -1); !slices.Equal(got, want) {
-		t.Errorf("verify.md has\n%s\nthe program\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		t.Errorf("files.md has\n%s\nthe program\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 

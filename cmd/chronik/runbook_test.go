@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,8 +17,12 @@ import (
 	"chronik.dev/chronik/test/testenv"
 )
 
-// runbookDir holds the scripts that surround the examples of the manual.
-const runbookDir = "testdata/runbook"
+const (
+	// runbookDir holds the scripts that surround the examples of the manual.
+	runbookDir = "testdata/runbook"
+	// scenarioDir holds the procedures that the manual describes without an example.
+	scenarioDir = "testdata/scenario"
+)
 
 // TestRunbooks runs the examples of the manual as they are written. Each section (##) with console blocks is one test:
 //
@@ -30,13 +35,16 @@ const runbookDir = "testdata/runbook"
 // others between them; … matches any text.
 //
 // testdata/runbook/PAGE-SECTION.txt, if it exists, is a testscript that prepares the section and checks its result.
-// Each line "example" in it runs the section's next console block.
+// Each line "example" in it runs the section's next console block. A script in testdata/scenario belongs to no page,
+// and contains its console blocks.
 //
 // `$ chronik serve --data-dir DIR` without an exit code starts a node in the background, which the script ends with
 // shutdown or crash. `$ chronik serve --config FILE` starts a cluster member; see memberCmds. Both may end in
-// --restore URL. The ports 9092 to 9106 of a page are replaced by free ones.
+// --restore URL. The ports 9092 to 9106 of a page are replaced by free ones. A command with a pipe or a redirection
+// runs in a shell.
 func TestRunbooks(t *testing.T) {
 	scripts := runbookScripts(t)
+	maps.Copy(scripts, scenarioScripts(t))
 	skipLongTest(t)
 	dir := t.TempDir()
 	for name, script := range scripts {
@@ -97,6 +105,25 @@ func runbookScripts(t *testing.T) map[string]string {
 	return scripts
 }
 
+// scenarioScripts returns the scripts of scenarioDir with their console blocks translated, by file name.
+func scenarioScripts(t *testing.T) map[string]string {
+	files, err := os.ReadDir(scenarioDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	scripts := map[string]string{}
+	for _, f := range files {
+		text, err := os.ReadFile(filepath.Join(scenarioDir, f.Name()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		scripts["scenario-"+f.Name()] = consoleBlock.ReplaceAllStringFunc(string(text), func(block string) string {
+			return translateConsole(consoleBlock.FindStringSubmatch(block)[1])
+		})
+	}
+	return scripts
+}
+
 // insertExamples replaces the "example" lines of a section's script by its console blocks.
 func insertExamples(t *testing.T, name string, blocks [][]string) string {
 	text, err := os.ReadFile(filepath.Join(runbookDir, name))
@@ -112,11 +139,18 @@ func insertExamples(t *testing.T, name string, blocks [][]string) string {
 	var script strings.Builder
 	for i, block := range blocks {
 		script.WriteString(parts[i])
-		for line := range strings.SplitSeq(block[1], "\n") {
-			writeConsoleLine(&script, line)
-		}
+		script.WriteString(translateConsole(block[1]))
 	}
 	return script.String() + parts[len(blocks)]
+}
+
+// translateConsole returns the script commands for the lines of a console block.
+func translateConsole(lines string) string {
+	var script strings.Builder
+	for line := range strings.SplitSeq(lines, "\n") {
+		writeConsoleLine(&script, line)
+	}
+	return script.String()
 }
 
 // writeConsoleLine translates one line of a console block into script commands.
@@ -126,6 +160,8 @@ func writeConsoleLine(script *strings.Builder, line string) {
 	case strings.TrimSpace(line) == "" || strings.TrimSpace(line) == "…":
 	case !isCommand:
 		fmt.Fprintf(script, "prints '%s'\n", strings.ReplaceAll(line, "'", "''"))
+	case strings.Contains(command, " | ") || strings.Contains(command, " > "):
+		fmt.Fprintf(script, "exec sh -c '%s'\nprints\n", strings.ReplaceAll(command, "'", "''"))
 	default:
 		code := "0"
 		m := exitComment.FindStringSubmatch(command)

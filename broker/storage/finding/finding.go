@@ -24,7 +24,7 @@ type Finding struct {
 	Record string `json:"record"`
 	// Reason is a short description. It defaults to the printed name of Code.
 	Reason      string `json:"reason"`
-	Rule        string `json:"rule,omitempty"` // the violated cross-file rule; see docs/recovery/verify.md
+	Rule        string `json:"rule,omitempty"` // the violated rule; see docs/internals/rules/files.md
 	Topic       string `json:"topic,omitempty"`
 	Partition   *int32 `json:"partition,omitempty"`
 	FirstOffset *int64 `json:"first_offset,omitempty"` // first affected record

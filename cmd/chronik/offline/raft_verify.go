@@ -25,7 +25,7 @@ func newRaftVerify(a *output.App) *cobra.Command {
 for a whole data directory. The HardState copies, the snapshots and the Raft log must be intact, and
 consistent with each other, with the node's identity and with the checkpoint. Applying the entries
 between the two snapshots to the older one must produce the newer one. Each finding names a rule;
-docs/recovery/raft.md explains the rules.
+docs/internals/rules/raft.md explains the rules.
 
 --deep also reads the whole WAL and checks the Raft indexes that it refers to.
 

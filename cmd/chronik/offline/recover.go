@@ -27,7 +27,7 @@ func newRecover(a *output.App) *cobra.Command {
 three or three of five. If a majority of the disks can still be brought back, start those nodes
 instead: then no data is lost.
 
-The procedure, which docs/recovery/quorum.md describes in full:
+The procedure, which docs/recovery/incidents.md describes in full:
   1.  Stop all surviving nodes.
   2.  Collect their state (collect).
   3.  Create a plan, and review what it may lose (plan).
