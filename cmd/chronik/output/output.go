@@ -31,7 +31,8 @@ type App struct {
 	Format   string // value of -o
 	cluster  string // see NameCluster
 
-	clusterFlags, credentialFlags string // see SetClusterFlags
+	// Advice holds the connection flags for suggested commands. It is empty until the command connects.
+	Advice advice.Scope
 }
 
 // Values of the -o flag.

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/exit"
@@ -38,6 +39,7 @@ type Session struct {
 	Ctx     context.Context // expires after --timeout
 	Address string
 	Dialer  *dial.Dialer
+	Advice  advice.Scope // the scope that the context of Open carries
 	// Purpose is the operation for which the command looks up topics and groups. Permission for it implies Describe, so
 	// the advice after a denied lookup suggests an ACL for this operation.
 	Purpose        acl.Operation
@@ -87,7 +89,7 @@ func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 	}
 	s := &Session{
 		Client: client, Admin: kadm.NewClient(client), Address: c.Address, Dialer: c.Dialer, parent: ctx,
-		timeout: c.Timeout, contextName: c.ContextName,
+		timeout: c.Timeout, contextName: c.ContextName, Advice: advice.FromContext(ctx),
 	}
 	s.Ctx, s.Cancel = context.WithTimeout(ctx, c.Timeout)
 	s.Admin.SetTimeoutMillis(int32(min(c.Timeout.Milliseconds(), 1<<30)))

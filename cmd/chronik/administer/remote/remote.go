@@ -68,22 +68,16 @@ func (o *ClientOptions) loadDialer() (address string, err error) {
 	return cmp.Or(o.target.Bootstrap, o.dialer.Bootstrap(), session.DefaultBootstrap), nil
 }
 
-// clusterFlags returns the flags that another command needs to reach the same cluster as the same user. It omits a
+// scope returns the flags that another command needs to reach the same cluster as the same user. It omits a
 // --bootstrap that names the cluster that commands use without any flag.
-func (o *ClientOptions) clusterFlags() (cluster, credentials string) {
-	flag := func(name, value string) string {
-		if value == "" {
-			return ""
-		}
-		return " " + name + " " + advice.Quote(value)
-	}
-	cluster = flag("--context", o.context)
+func (o *ClientOptions) scope() advice.Scope {
+	scope := advice.Scope{Context: o.context, CommandConfig: o.flags.CommandConfig}
 	usual, err := contexts.Resolve("", contexts.Settings{})
 	if err != nil || o.context != "" ||
 		o.flags.Bootstrap != cmp.Or(usual.BootstrapAddress(), session.DefaultBootstrap) {
-		cluster += flag("--bootstrap", o.flags.Bootstrap)
+		scope.Bootstrap = o.flags.Bootstrap
 	}
-	return cluster, flag("--command-config", o.flags.CommandConfig)
+	return scope
 }
 
 // Connect opens a session and checks that a broker responds, so that later errors are about the request and not about
@@ -97,8 +91,7 @@ func (o *ClientOptions) Connect(ctx context.Context, opts ...kgo.Opt) (*session.
 		return nil, err
 	}
 	output.NameCluster(ctx, o.target.Label())
-	cluster, credentials := o.clusterFlags()
-	output.SetClusterFlags(ctx, cluster, credentials)
+	ctx = output.SetScope(ctx, o.scope())
 	return session.Open(ctx, session.Config{
 		Address: address, Dialer: o.dialer, Timeout: o.Timeout, ContextName: o.target.Context,
 		SoftwareVersion: SoftwareVersion(),

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -111,7 +112,7 @@ func describeTxn(s *session.Session, name string) (*txnInfo, error) {
 			return nil, err
 		}
 	}
-	info.advise()
+	info.advise(s.Advice)
 	return info, nil
 }
 
@@ -154,7 +155,7 @@ func addTxnOffsets(s *session.Session, info *txnInfo) error {
 }
 
 // advise sets t.Next to what will end the transaction.
-func (t *txnInfo) advise() {
+func (t *txnInfo) advise(scope advice.Scope) {
 	var unavailable []string
 	for _, p := range t.Offsets {
 		if p.HighWatermark == nil {
@@ -166,19 +167,19 @@ func (t *txnInfo) advise() {
 		t.Next = "no transaction is open"
 	case t.State != "Ongoing" && len(unavailable) > 0:
 		t.Next = fmt.Sprintf("the outcome is decided, and the transaction completes when %s can be written again; "+
-			"run 'chronik cluster status' for the next steps", strings.Join(unavailable, ", "))
+			"run %s for the next steps", strings.Join(unavailable, ", "), scope.Command("cluster status").Quoted())
 	case t.State != "Ongoing":
 		t.Next = "the outcome is decided, and the transaction markers are being written"
 	case *t.Age >= t.Timeout:
 		t.Next = "the transaction has exceeded its timeout, and the coordinator will abort it shortly"
 	default:
 		t.Next = fmt.Sprintf("wait for the producer to end the transaction, or for the coordinator to abort it in "+
-			"%s; to abort it now: chronik txn abort %s", kafkatext.Duration(t.Timeout-*t.Age), t.ID)
+			"%s; to abort it now: %s", kafkatext.Duration(t.Timeout-*t.Age), scope.Command("txn abort", t.ID))
 	}
 }
 
 func (t *txnInfo) writeText(w io.Writer) error {
-	fmt.Fprintf(w, "transactional ID %s: %s", t.ID, t.State)
+	fmt.Fprintf(w, "transactional ID %s: %s", advice.Escape(t.ID), t.State)
 	if t.isOpen() {
 		fmt.Fprintf(w, " for %s", kafkatext.Duration(*t.Age))
 	}
