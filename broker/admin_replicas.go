@@ -87,7 +87,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, list []TopicPartition, unclean
 			errs[i] = err
 			continue
 		}
-		if unclean && p.Leader >= 0 && a.replication.manager != nil {
+		if unclean && p.Leader >= 0 && a.replication.Manager() != nil {
 			errs[i] = a.replication.acceptLoss(ctx, tp, ident.TopicPartition{TopicID: t.ID, Partition: tp.Partition})
 			continue
 		}
@@ -150,11 +150,11 @@ func (a *Admin) commitPartitionCommand(
 
 // Unregister removes a decommissioned node from the metadata. It fails while the node is live, or if the node has the
 // last complete replica of a partition.
-func (a *Admin) Unregister(ctx context.Context, node int32) error {
-	if a.meta.Image().Brokers[node] == nil {
-		return errorf(kerr.BrokerIDNotRegistered, "no broker %d is registered", node)
+func (a *Admin) Unregister(ctx context.Context, nodeID int32) error {
+	if a.meta.Image().Brokers[nodeID] == nil {
+		return errorf(kerr.BrokerIDNotRegistered, "no broker %d is registered", nodeID)
 	}
-	_, err := a.meta.commitAndReconcile(ctx, &metapb.UnregisterBroker{NodeId: node, MinIsr: a.meta.defaultMinISR()})
+	_, err := a.meta.commitAndReconcile(ctx, &metapb.UnregisterBroker{NodeId: nodeID, MinIsr: a.meta.defaultMinISR()})
 	if errors.Is(err, metadata.ErrConflict) {
 		// A conflict normally maps to NOT_CONTROLLER, which clients retry. This one needs an operator, so it gets a
 		// code that is not retriable.

@@ -52,9 +52,9 @@ func TestArchivePointsAreConsistent(t *testing.T) {
 	timing.Failover = 300 * time.Millisecond
 	m := newArchivingCluster(t, s, timing)
 	var ids []ident.TopicPartition
-	for node := range int32(3) {
-		m.nodes[1].mustCreateOn(t, fmt.Sprint("t", node), [][]int32{{node + 1}}, "min.insync.replicas=1")
-		_, l := m.leader(fmt.Sprint("t", node))
+	for i := range int32(3) {
+		m.nodes[1].mustCreateOn(t, fmt.Sprint("t", i), [][]int32{{i + 1}}, "min.insync.replicas=1")
+		_, l := m.leader(fmt.Sprint("t", i))
 		ids = append(ids, replicaID(l.Log))
 	}
 	m.await("100 points", func() bool {

@@ -39,7 +39,7 @@ func TestArchiveOfOneNode(t *testing.T) {
 	round := b.rounds.latest().index
 	b.write(t, l, 0, "c=3")
 	b.flush(t)
-	if got := b.rounds.latest().index; got > max(round, b.state.toReconcile.load()) || got == b.Image().Index {
+	if got := b.rounds.latest().index; got > max(round, b.metaClient.indexToReconcile()) || got == b.Image().Index {
 		t.Errorf("a head of the archive has woken the reconciler at index %d", got)
 	}
 
@@ -144,8 +144,8 @@ func TestCleanerWaitsForTheArchive(t *testing.T) {
 	crashed := disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfs.None)
 	verifyDisk(t, crashed)
 	restarted := startBroker(t, crashed, nil, "chronik.journal.max.bytes=67108864")
-	if len(restarted.storage.report.Findings) > 0 {
-		t.Errorf("recovery has found %+v", restarted.storage.report.Findings)
+	if len(restarted.storage.Report().Findings) > 0 {
+		t.Errorf("recovery has found %+v", restarted.storage.Report().Findings)
 	}
 
 	s.SetFault(nil)
@@ -229,9 +229,7 @@ func TestArchiveGivesWay(t *testing.T) {
 		return isErased && retained.ArchiveState().First == 2
 	})
 	testenv.Eventually(t, "an incident", func() bool {
-		b.incidents.mu.Lock()
-		defer b.incidents.mu.Unlock()
-		return b.incidents.counts["archive-gap"] > 0
+		return b.incidents.countsByClass()["archive-gap"] > 0
 	})
 
 	s.SetFault(nil)

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/archive/archiver"
+	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator"
+	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
-	"chronik.dev/chronik/internal/ident"
-	"chronik.dev/chronik/internal/loglimit"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -79,16 +79,17 @@ type Broker struct {
 	coordinators *coordinators
 	reconciler   *reconciler
 	cleaner      *logCleaner
+	offline      *offlineLogs
 	resyncer     *resyncer
 	monitor      *logMonitor
 	restorer     *restorer
 	archiver     *archiver.Archiver // nil if the node has no archive
 
+	lagMeter lag.Meter
+
 	processConditions func() []condition.Condition // see Options.Conditions
 	explain           func(error) error            // see Options.Explain
 	exitCause         error                        // see SetExitCause
-
-	partitionEvents *partitionEvents
 
 	started    time.Time
 	joined     bool           // this process has joined a cluster as a new member; set by Open
@@ -118,11 +119,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := newBroker(o, dir, started)
-	if archiveStore != nil {
-		b.archiver = b.newArchiver(archiveStore, o.Archive.Timing)
-		b.trash.archiver, b.restorer.archiver = b.archiver, b.archiver
-	}
+	b := newBroker(o, dir, archiveStore, started)
 	// Other nodes probe this one before its partitions are recovered, so what it knows of them is loaded first.
 	b.heartbeats.loadPositions()
 	b.guard.loadRollbackMarker()
@@ -141,77 +138,39 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	return b, nil
 }
 
-// newBroker creates the parts of a node and connects them. It starts nothing.
-func newBroker(o Options, dir *datadir.Dir, started time.Time) *Broker {
-	env := &nodeEnv{
+// newBroker creates the parts of a node and connects them. It starts nothing. archiveStore may be nil.
+func newBroker(o Options, dir *datadir.Dir, archiveStore store.Store, started time.Time) *Broker {
+	p := newSharedParts(&nodeEnv{
 		nodeID: dir.Identity().NodeID, logger: o.Logger, fs: o.FS, dir: dir, static: o.Config, version: o.Version,
 		process: newIncarnation(), peerServer: o.Peer, peerAddress: o.PeerAddress, onWait: o.Waiting,
+	})
+	b := &Broker{
+		nodeEnv: p.nodeEnv, lifecycle: p.life, metaClient: p.meta, incidents: p.incidents, logs: p.logs,
+		rounds: p.rounds, space: p.space, storage: p.storage,
+		processConditions: o.Conditions, explain: o.Explain, started: started,
 	}
-	life, incidents, logs := newLifecycle(env), newIncidentLog(env), newLogTable()
-	rounds := newReconcileRounds(life)
-	meta := newMetaClient(env, life, rounds)
-	storage := &localStorage{nodeEnv: env, life: life, meta: meta, rounds: rounds, incidents: incidents}
-	space := newDiskSpace(env, storage.unflushedBytes)
-	storage.space = space
-	clock := &clockMonitor{nodeEnv: env, meta: meta, incidents: incidents, wallClock: o.Now}
-	guard := newDirectoryGuard(env, life, meta, storage, clock, incidents)
-	reg := &registrar{
-		nodeEnv: env, life: life, meta: meta, logs: logs, space: space, guard: guard,
-		epochCheck: make(chan struct{}, 1),
+	b.clock = newClockMonitor(p, o.Now)
+	b.guard = newDirectoryGuard(p, b.clock)
+	b.registrar = newRegistrar(p, b.guard)
+	b.lease = newLeaseManager(p, b.registrar)
+	b.membership = newMembership(p, b.guard, b.lease)
+	b.heartbeats = newHeartbeater(p, b.clock, b.registrar, b.membership)
+	b.replication = newReplication(p)
+	b.watermarks = newWatermarkFile(p)
+	b.leaders = newLeaderLogs(p, b.lease, b.replication)
+	b.coordinators = newCoordinators(p, b.leaders, b.lease, b.registrar, b.clock)
+	b.txnRouter = newTxnRouter(p, b.coordinators)
+	b.offline = newOfflineLogs(p)
+	b.resyncer = newResyncer(p, b.registrar, b.replication, b.offline)
+	b.reconciler = newReconciler(p, b.replication, b.coordinators, b.offline)
+	b.cleaner = newLogCleaner(p, b.clock, b.txnRouter)
+	b.monitor = newLogMonitor(p, b.leaders, b.clock, b.txnRouter)
+	if archiveStore != nil {
+		b.archiver = b.newArchiver(archiveStore, o.Archive.Timing)
 	}
-	lease := &leaseManager{nodeEnv: env, life: life, meta: meta, storage: storage, space: space, registrar: reg}
-	meta.usesLease = lease.usesLease
-	members := &membership{nodeEnv: env, life: life, meta: meta, space: space, guard: guard, lease: lease}
-	repl := &replication{
-		nodeEnv: env, meta: meta, incidents: incidents, limited: loglimit.New(env.logger, maxRepeatedLines),
-	}
-	leaders := &leaderLogs{
-		nodeEnv: env, meta: meta, logs: logs, rounds: rounds, storage: storage, lease: lease, replication: repl,
-	}
-	coords := &coordinators{nodeEnv: env, meta: meta, leaders: leaders, lease: lease, registrar: reg, clock: clock}
-	txns := &txnRouter{
-		nodeEnv: env, life: life, meta: meta, logs: logs, leaders: leaders, registrar: reg, coordinators: coords,
-		incidents: incidents,
-	}
-	offline := &offlineLogs{
-		nodeEnv: env, life: life, meta: meta, logs: logs, storage: storage,
-		scans: map[ident.TopicPartition]*offlineScan{},
-	}
-	return &Broker{
-		nodeEnv: env, lifecycle: life, metaClient: meta, membership: members, txnRouter: txns,
-		Admin: &Admin{nodeEnv: env, meta: meta, replication: repl, trash: &trash{
-			nodeEnv: env, life: life, meta: meta, storage: storage, space: space, incidents: incidents,
-			logs: logs, seen: map[[16]byte]seenAge{},
-		}},
-
-		incidents: incidents, logs: logs, rounds: rounds, space: space, storage: storage, clock: clock, guard: guard,
-		registrar: reg, lease: lease, replication: repl, leaders: leaders, coordinators: coords, started: started,
-		heartbeats: &heartbeater{
-			nodeEnv: env, life: life, meta: meta, storage: storage, space: space, clock: clock, guard: guard,
-			registrar: reg, lease: lease, membership: members,
-		},
-		partitionEvents: newPartitionEvents(env),
-		watermarks:      &watermarkFile{nodeEnv: env, life: life, logs: logs},
-		reconciler: &reconciler{
-			nodeEnv: env, life: life, meta: meta, rounds: rounds, logs: logs, storage: storage, replication: repl,
-			coordinators: coords, incidents: incidents, offline: offline,
-		},
-		cleaner: &logCleaner{
-			nodeEnv: env, life: life, meta: meta, logs: logs, storage: storage, clock: clock, txns: txns,
-			events: newCleanerEvents(env.logger),
-		},
-		resyncer: &resyncer{
-			nodeEnv: env, life: life, meta: meta, logs: logs, storage: storage, registrar: reg, replication: repl,
-			offline: offline, incidents: incidents,
-		},
-		monitor: &logMonitor{
-			nodeEnv: env, life: life, meta: meta, logs: logs, leaders: leaders, clock: clock, txns: txns,
-			refreshes: make(chan chan struct{}),
-		},
-		restorer:          newRestorer(meta, logs, storage, o),
-		processConditions: o.Conditions,
-		explain:           o.Explain,
-	}
+	b.restorer = newRestorer(p, o.Restore, o.Archive.Store, b.archiver)
+	b.Admin = &Admin{nodeEnv: p.nodeEnv, meta: p.meta, replication: b.replication, trash: newTrash(p, b.archiver)}
+	return b
 }
 
 // SetListeners registers this process as the broker, with the addresses that clients are to use, and makes the node
@@ -220,7 +179,7 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// The wait for the registration ends as soon as the node fails or closes.
-	defer context.AfterFunc(b.lifecycle.alive, cancel)()
+	defer context.AfterFunc(b.lifecycle.Alive(), cancel)()
 	err := b.registrar.awaitController(ctx)
 	if err == nil {
 		err = b.registrar.register(ctx, b.process, endpoints)
@@ -232,7 +191,7 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 		return err
 	}
 	// The listeners are stored before the keeper starts, because the keeper uses them to register a fenced node again.
-	b.lifecycle.listeners.Store(&endpoints)
+	b.lifecycle.markRegistered(endpoints)
 	b.lease.startKeeper()
 	if b.joined {
 		b.membership.awaitPromotion(ctx)
@@ -240,7 +199,7 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 	if err := b.dir.ReportResumed(); err != nil {
 		b.incidents.logWriteFailure(err)
 	}
-	b.lifecycle.ready.Store(true)
+	b.lifecycle.markReady()
 	// A recovered log may need a higher leader epoch than the registration has given it.
 	b.registrar.requestEpochCheck()
 	return nil
@@ -249,7 +208,7 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 // findFailure returns why the node has failed, or nil. A failure of Raft counts even if watchForFailure has not seen it
 // yet. It may wrap ErrRestart, which the caller must see.
 func (b *Broker) findFailure() error {
-	if b.metaClient.raft != nil {
+	if b.metaClient.Raft() != nil {
 		if failure := b.guard.raftFailure(); failure != nil {
 			b.lifecycle.fail(failure)
 		}
@@ -291,11 +250,11 @@ func (b *Broker) watchForFailure() {
 	defer ticker.Stop()
 	for {
 		select {
-		case <-b.storage.wal.Failed():
-			b.lifecycle.fail(b.storage.wal.Err())
-		case <-b.metaClient.raft.Failed():
+		case <-b.storage.WAL().Failed():
+			b.lifecycle.fail(b.storage.WAL().Err())
+		case <-b.metaClient.Raft().Failed():
 			b.lifecycle.fail(b.guard.raftFailure())
-		case <-b.lifecycle.quit:
+		case <-b.lifecycle.Quit():
 		case <-ticker.C:
 			b.clock.checkTrusted() // keeps the result of Clock current
 			walDir := b.dir.Path(datadir.WALDir)
@@ -331,8 +290,8 @@ func (b *Broker) close(ctx context.Context) error {
 	b.lease.stopKeeper()
 	// The coordinators and replication append to the logs, so they stop before the logs are closed.
 	b.coordinators.close()
-	if b.replication.manager != nil {
-		b.replication.manager.Close()
+	if b.replication.Manager() != nil {
+		b.replication.Manager().Close()
 	}
 	if b.Err() != nil {
 		// After a failure the state in memory may not match the disk, so no checkpoint is written.
@@ -362,18 +321,18 @@ func (b *Broker) releaseResources(ctx context.Context) error {
 	if b.network != nil {
 		b.network.Close()
 	}
-	if raft := b.metaClient.raft; raft != nil {
+	if raft := b.metaClient.Raft(); raft != nil {
 		errs = append(errs, raft.Stop())
 	}
-	if b.storage.wal != nil {
-		errs = append(errs, b.storage.wal.Close())
+	if b.storage.WAL() != nil {
+		errs = append(errs, b.storage.WAL().Close())
 	}
 	// The directory lock is released last, so that no other process opens files that this one may still write.
 	return errors.Join(append(errs, b.dir.Close())...)
 }
 
 // Groups returns the group coordinator.
-func (b *Broker) Groups() *coordinator.Coordinator { return b.coordinators.groups }
+func (b *Broker) Groups() *coordinator.Coordinator { return b.coordinators.Groups() }
 
 // Transactions returns the transaction coordinator.
-func (b *Broker) Transactions() *coordinator.TxnCoordinator { return b.coordinators.transactions }
+func (b *Broker) Transactions() *coordinator.TxnCoordinator { return b.coordinators.Transactions() }

@@ -84,7 +84,7 @@ func (b *Broker) withArchive(env *partition.Env) *partition.Env {
 // runArchiver archives until the node fails or closes.
 func (b *Broker) runArchiver() {
 	if b.archiver != nil {
-		b.archiver.Run(b.lifecycle.alive)
+		b.archiver.Run(b.lifecycle.Alive())
 	}
 }
 
@@ -115,7 +115,7 @@ func (b *Broker) FlushArchive() {
 	if b.archiver == nil || b.Err() != nil || !b.lifecycle.isRegistered() || b.lease.hasLostQuorum() {
 		return
 	}
-	if err := b.archiver.Flush(b.lifecycle.alive); err != nil {
+	if err := b.archiver.Flush(b.lifecycle.Alive()); err != nil {
 		b.logger.Warn("the archive may lack the newest changes until the cluster uploads them", "error", err)
 	}
 }

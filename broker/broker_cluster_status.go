@@ -63,7 +63,7 @@ type ClusterNode struct {
 
 // Cluster summarizes all nodes and partitions of the cluster.
 func (b *Broker) Cluster(ctx context.Context) ClusterStatus {
-	image, raft := b.Image(), b.metaClient.raft.Status()
+	image, raft := b.Image(), b.metaClient.Raft().Status()
 	st := ClusterStatus{Stale: b.lease.hasLostQuorum()}
 	nodes := map[int32]*ClusterNode{}
 	for id, r := range image.Brokers {
@@ -150,7 +150,7 @@ func (st *ClusterStatus) countPartitions(
 func (b *Broker) addFollowerLag(ctx context.Context, nodes map[int32]*ClusterNode) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	raft := b.metaClient.raft
+	raft := b.metaClient.Raft()
 	if members, err := raft.Members(ctx); err == nil { // it fails if the node is stopping
 		last := raft.Status().LastIndex
 		for _, m := range members {
@@ -161,14 +161,14 @@ func (b *Broker) addFollowerLag(ctx context.Context, nodes map[int32]*ClusterNod
 			}
 		}
 	}
-	if b.replication.manager == nil {
+	if b.replication.Manager() == nil {
 		return
 	}
 	for _, l := range b.logs.openLogs() {
 		if b.isHidden(l.Identity().ID) {
 			continue
 		}
-		state, _ := b.replication.manager.State(replicaID(l))
+		state, _ := b.replication.Manager().State(replicaID(l))
 		for _, f := range state.Followers {
 			if n := nodes[f.Node]; n != nil && f.End >= 0 {
 				n.Lag += max(0, l.Status().LogEnd-f.End)

@@ -20,7 +20,7 @@ const maxConditionsPerKind = 10
 // It waits neither for other nodes nor for the WAL.
 func (b *Broker) Conditions() []condition.Condition {
 	all := slices.Concat(b.monitor.blockedRetention(), b.findFailedCoordinators(), b.findCorruptBatches(),
-		b.heartbeats.stops.conditions(b.Image()))
+		b.heartbeats.stopConditions())
 	if b.processConditions != nil {
 		all = append(all, b.processConditions()...)
 	}
@@ -144,16 +144,16 @@ func selectPartitions(
 
 // findUnsyncedReplicas reports the replicas of a node that are outside the ISR. A replica that a reassignment is still
 // adding does not count, because the partition does not rely on it yet.
-func findUnsyncedReplicas(image *metadata.Image, node int32) []condition.Condition {
+func findUnsyncedReplicas(image *metadata.Image, nodeID int32) []condition.Condition {
 	var unsynced partitionSet
 	selectPartitions(image, func(p *metadata.Partition) bool {
-		return slices.Contains(p.Replicas, node) && !slices.Contains(p.ISR, node) && !slices.Contains(p.Joining, node)
+		return slices.Contains(p.Replicas, nodeID) && !slices.Contains(p.ISR, nodeID) && !slices.Contains(p.Joining, nodeID)
 	}, func(t *metadata.Topic, index int) { unsynced.add(t.Name, index) })
 	if unsynced.names.Count == 0 {
 		return nil
 	}
 	return []condition.Condition{{
-		Kind: condition.NotInSync, Level: condition.Warning, Node: node, Count: unsynced.names.Count,
+		Kind: condition.NotInSync, Level: condition.Warning, Node: nodeID, Count: unsynced.names.Count,
 		Topics: unsynced.topics, Text: fmt.Sprintf("not yet in sync: outside the ISR of %s", &unsynced),
 		Next: statusCommand,
 	}}

@@ -20,7 +20,7 @@ func (b *Broker) Log(topic string, index int32) (LeaderLog, error) {
 func (b *Broker) LogByID(id [16]byte, index int32) (LeaderLog, error) {
 	t := b.Image().VisibleTopic(id)
 	if t == nil {
-		return LeaderLog{}, staleMetadataErrorf(kerr.UnknownTopicID, "no topic has this id")
+		return LeaderLog{}, wrapErrorf(ErrStaleMetadata, kerr.UnknownTopicID, "no topic has this id")
 	}
 	return b.leaders.lookup(t, index)
 }
@@ -42,10 +42,10 @@ func (b *Broker) Replica(topic string, index int32) (*partition.Log, error) {
 // earlier leaders committed. Until then a new leader knows neither where the log ends for consumers nor which offsets
 // groups have committed.
 func (b *Broker) CheckHighWatermark(l LeaderLog) error {
-	if !l.Replicated || b.replication.manager == nil {
+	if !l.Replicated || b.replication.Manager() == nil {
 		return nil
 	}
-	return asErrorOrNil(b.replication.manager.CheckWatermarkCurrent(replicaID(l.Log)))
+	return asErrorOrNil(b.replication.Manager().CheckWatermarkCurrent(replicaID(l.Log)))
 }
 
 // UnservedPartitions returns the partitions of a topic that this node leads but does not serve, because they are
@@ -97,7 +97,7 @@ func (b *Broker) Append(l LeaderLog, records []byte, o AppendOptions, done func(
 		done(a, asErrorOrNil(err))
 	})
 	if o.CommitInline {
-		b.storage.wal.Commit()
+		b.storage.WAL().Commit()
 	}
 }
 

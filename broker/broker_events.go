@@ -21,10 +21,18 @@ type EventCounts struct {
 
 // EventCounts returns the current counts.
 func (b *Broker) EventCounts() EventCounts {
-	counts := EventCounts{
-		Rebalances: b.Groups().Rebalances(), ControllerElections: b.metaClient.raft.Status().ElectionsWon,
+	partitions := b.metaClient.partitionCounts()
+	cleaned := b.cleaner.counts()
+	return EventCounts{
+		Rebalances:          b.Groups().Rebalances(),
+		ControllerElections: b.metaClient.Raft().Status().ElectionsWon,
+		LeaderElections:     partitions.LeaderElections,
+		ISRShrinks:          partitions.ISRShrinks,
+		ISRExpands:          partitions.ISRExpands,
+		RetentionOffsets:    cleaned.RetentionOffsets,
+		RetentionBytes:      cleaned.RetentionBytes,
+		Compactions:         cleaned.Compactions,
+		CompactionFailures:  cleaned.CompactionFailures,
+		CompactedBytes:      cleaned.CompactedBytes,
 	}
-	b.partitionEvents.addCounts(&counts)
-	b.cleaner.events.addCounts(&counts)
-	return counts
 }

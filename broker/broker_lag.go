@@ -25,7 +25,7 @@ func (b *Broker) MeasureLag(ctx context.Context, positions []lag.Position) map[l
 
 // measureBacklogs responds to a group coordinator, for the partitions that this node leads.
 func (b *Broker) measureBacklogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsResponse {
-	return b.leaders.lagMeter.Measure(r, b.logForLag, b.clock.now())
+	return b.lagMeter.Measure(r, b.logForLag, b.clock.now())
 }
 
 // logForLag returns the log of a partition that this node leads, once its high watermark is current.

@@ -33,12 +33,12 @@ func (b *Broker) startNetwork() {
 		// during its startup.
 		OnUnreachable: func(member uint64) {
 			if meta.isRaftStarted() {
-				meta.raft.ReportUnreachable(member)
+				meta.Raft().ReportUnreachable(member)
 			}
 		},
 		OnSnapshotSent: func(member uint64, complete bool) {
 			if meta.isRaftStarted() {
-				meta.raft.ReportSnapshot(member, complete)
+				meta.Raft().ReportSnapshot(member, complete)
 			}
 		},
 	})
@@ -60,7 +60,7 @@ func (b *Broker) recoverNode(ctx context.Context, o Options) error {
 		if err == nil && cluster == nil {
 			err = b.restorer.prepare(ctx)
 		}
-		if err == nil && cluster == nil && !b.restorer.continuesArchive {
+		if err == nil && cluster == nil && !b.restorer.ContinuesArchive() {
 			err = b.checkArchiveUnused(ctx)
 		}
 		if err == nil && cluster != nil {
@@ -81,7 +81,7 @@ func (b *Broker) recoverNode(ctx context.Context, o Options) error {
 		err = b.startRaft(ctx, firstStartup && cluster == nil, cluster != nil)
 	}
 	// If an existing member cannot load its Raft state, it discards that state and joins as a new member.
-	if !firstStartup && cluster == nil && b.metaClient.raft == nil && b.membership.raftStateLost(err) {
+	if !firstStartup && cluster == nil && b.metaClient.Raft() == nil && b.membership.raftStateLost(err) {
 		if cluster, err = b.membership.prepareRejoin(ctx, err); err == nil {
 			err = b.startRaft(ctx, false, true)
 		}
@@ -134,13 +134,13 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	id, meta := b.dir.Identity(), b.metaClient
 	o := consensus.Options{
 		FS: b.fs, Dir: b.dir.Path(datadir.RaftDir), DirID: id.DirectoryID, MemberID: id.MemberID,
-		Bootstrap: bootstrap, Join: join, StateMachine: observedState{meta.state, b.partitionEvents},
+		Bootstrap: bootstrap, Join: join, StateMachine: meta.stateMachine(),
 		Logger: b.logger, NodeOfMember: meta.NodeOfMember,
 		Log: raftlog.Options{Evidence: b.incidents.saveTornRaftTail, Buffered: !b.static.WALDirectIO()},
 	}
 	b.guard.setNewMember(bootstrap || join)
 	if b.network != nil {
-		o.Transport = raftTransport{b.guard}
+		o.Transport = b.guard.transport()
 	}
 	// directoryGuard probes each member to check that this data directory is not a copy or a restored snapshot. The
 	// transport drops Raft messages to members that the guard has not checked yet, so Raft can start now.
@@ -151,14 +151,13 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	if err != nil {
 		return fmt.Errorf("controller quorum: %w", err)
 	}
-	meta.raft = node
-	// The callbacks of the network use the controller as soon as raftStarted is closed, so it is created before.
+	meta.setRaft(node)
+	// The callbacks of the network use the controller as soon as Raft counts as started, so it is created before.
 	b.lease.startController()
-	close(meta.raftStarted)
-	meta.recordRecoveredState(bootstrap)
+	meta.markRaftStarted(bootstrap)
 	// Other nodes remember the highest Raft index that this node had. The guard compares that with the last index at
 	// startup, to detect a disk restored from a snapshot. Entries appended later would hide the difference.
-	b.guard.raftIndex = meta.recovered.LastIndex
+	b.guard.setRaftIndex(meta.recoveredIndex())
 	if err := b.guard.checkDirectory(ctx); err != nil {
 		return err
 	}
@@ -175,7 +174,7 @@ func (b *Broker) recoverLogs(o Options, firstStartup bool) error {
 		FS: vfs.NewDescriptorPool(b.fs, o.OpenFiles), Pool: partition.NewPool(b.static.TailMemoryBytes()),
 		Now:    func() int64 { return b.clock.now().UnixMilli() },
 		Logger: b.logger, Incident: b.incidents.report, OnDamage: b.logs.markDamaged,
-		PeerPositions: &b.heartbeats.positions,
+		PeerPositions: b.heartbeats.Positions(),
 	}), firstStartup, o.Progress)
 	if err != nil {
 		return err
@@ -183,9 +182,9 @@ func (b *Broker) recoverLogs(o Options, firstStartup bool) error {
 	b.clock.restore(result.LastTime)
 	// The probes may have finished before the WAL was open, so their results are compared with its end now.
 	b.guard.checkRecoveredWAL()
-	b.storage.liveAtCheckpoint.Store(b.storage.wal.LiveBytes())
+	b.storage.resetGrowth()
 	if !firstStartup {
-		r := b.storage.report
+		r := b.storage.Report()
 		b.logger.Info("recovered", "seconds", fmt.Sprintf("%.3f", r.Seconds), "frames", r.Frames, "bytes", r.Bytes,
 			"findings", len(r.Findings), "stopped", len(result.Offline))
 	}
@@ -208,8 +207,7 @@ func (b *Broker) startReplication() {
 		return
 	}
 	meta := b.metaClient
-	b.replication.manager = replica.NewManager(replica.Options{
-		NodeID: b.nodeID, Logger: b.replication.limited,
+	b.replication.start(replica.Options{
 		Open: func(ctx context.Context, node int32) (replica.Stream, error) {
 			return b.network.OpenReplicaStream(ctx, node)
 		},
@@ -230,10 +228,8 @@ func (b *Broker) startReplication() {
 			i.Next = statusCommand
 			b.incidents.report(i)
 		},
-		Committed:      b.watermarks.load(),
-		OnLossAccepted: b.replication.handleLossAccepted,
-		Offline:        b.resyncer.offline,
-		SaveTruncated:  b.replication.saveTruncatedRecords,
+		Committed: b.watermarks.load(),
+		Offline:   b.offline,
 		MaxLag: func() time.Duration {
 			return time.Duration(b.Config().ReplicaLagTimeMaxMs()) * time.Millisecond
 		},

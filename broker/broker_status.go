@@ -36,7 +36,7 @@ const maxUnservedListed = 10
 
 // Health reports whether the node is live and ready.
 func (b *Broker) Health() Health {
-	h := Health{Live: true, Ready: b.lifecycle.ready.Load()}
+	h := Health{Live: true, Ready: b.lifecycle.isReady()}
 	if err := b.Err(); err != nil {
 		return Health{Reasons: []string{err.Error()}}
 	}
@@ -61,7 +61,7 @@ func (b *Broker) DiskFullReason() string { return b.space.fullReason() }
 func (b *Broker) Clock() ClockStatus { return b.clock.status() }
 
 // Report returns what recovery found at startup.
-func (b *Broker) Report() *recovery.Report { return b.storage.report }
+func (b *Broker) Report() *recovery.Report { return b.storage.Report() }
 
 // BlockedReplicas lists the replicas of this node that wait for another node or for an operator.
 func (b *Broker) BlockedReplicas() []BlockedReplica { return b.replication.blockedReplicas() }
@@ -125,8 +125,8 @@ func (b *Broker) Partitions() []PartitionStatus {
 		if _, assigned := partitionByID(image, replicaID(l)); assigned != nil {
 			p.IsLeader, p.Replicas, p.ISR = assigned.Leader == b.nodeID, assigned.Replicas, assigned.ISR
 		}
-		if p.IsLeader && b.replication.manager != nil {
-			state, _ := b.replication.manager.State(replicaID(l))
+		if p.IsLeader && b.replication.Manager() != nil {
+			state, _ := b.replication.Manager().State(replicaID(l))
 			p.Followers = state.Followers
 		}
 		out = append(out, p)
@@ -241,15 +241,18 @@ type Stats struct {
 // Stats returns the current statistics.
 func (b *Broker) Stats() Stats {
 	s := b.storage
-	last := s.checkpointer.Last()
+	last := s.Checkpointer().Last()
 	last.Partitions = nil
 	return Stats{
-		Started: b.started, RecoverySeconds: s.recoverySeconds,
-		WAL: s.wal.Stats(), WALLiveBytes: s.wal.LiveBytes(), WALMaxBytes: b.static.WALMaxBytes(),
-		SyncedLSN: uint64(s.wal.Synced()), NextLSN: uint64(s.wal.Next()),
-		Checkpoint: last, Checkpoints: s.checkpointCount.Load(),
-		BulkWrittenBytes: uint64(s.env.BulkWriter.TotalBytes()), TailBytes: s.env.Pool.Used(),
-		TailLimit: s.env.Pool.Limit(), TrashBytes: b.trash.localSize(),
-		DiskFull: b.space.full.Load(), Traffic: b.logs.totalTraffic(), Incidents: b.incidents.countsByClass(),
+		Started: b.started, RecoverySeconds: s.RecoverySeconds(),
+		WAL: s.WAL().Stats(), WALLiveBytes: s.WAL().LiveBytes(), WALMaxBytes: b.static.WALMaxBytes(),
+		SyncedLSN: uint64(s.WAL().Synced()), NextLSN: uint64(s.WAL().Next()),
+		Checkpoint: last, Checkpoints: s.CheckpointCount(),
+		BulkWrittenBytes: uint64(s.LogEnv().BulkWriter.TotalBytes()), TailBytes: s.LogEnv().Pool.Used(),
+		TailLimit: s.LogEnv().Pool.Limit(), TrashBytes: b.trash.localSize(),
+		DiskFull: b.space.isLocalFull(), Traffic: b.logs.totalTraffic(), Incidents: b.incidents.countsByClass(),
 	}
 }
+
+// Raft returns the state of this node's member of the controller quorum.
+func (b *Broker) Raft() RaftStatus { return b.metaClient.RaftStatus() }

@@ -28,6 +28,16 @@ type clockMonitor struct {
 	shown  controller.ClockPause // as shown to operators; it is not updated while the verdict is Unconfirmed
 }
 
+// newClockMonitor creates the monitor of wallClock.
+func newClockMonitor(p *sharedParts, wallClock func() time.Time) *clockMonitor {
+	return &clockMonitor{
+		nodeEnv:   p.nodeEnv,
+		meta:      p.meta,
+		incidents: p.incidents,
+		wallClock: wallClock,
+	}
+}
+
 // pauseStoreStepMs is how much the remaining time of a pause must have changed for the pause to be stored again.
 const pauseStoreStepMs = int64(10 * time.Minute / time.Millisecond)
 
@@ -83,7 +93,7 @@ func (c *clockMonitor) referencePeers() (nodes []int32) {
 	if !c.isClustered() {
 		return nil
 	}
-	voters := allVoters(c.meta.raft.Status().ConfState)
+	voters := allVoters(c.meta.Raft().Status().ConfState)
 	for id, r := range c.meta.Image().Brokers {
 		if id != c.nodeID && (!r.Fenced || slices.Contains(voters, r.Member)) {
 			nodes = append(nodes, id)
@@ -142,4 +152,10 @@ func (c *clockMonitor) storePauseLocked(p controller.ClockPause) {
 		return
 	}
 	c.stored = p
+}
+
+// reading returns the time of the wall clock for other nodes, and whether that clock has jumped.
+func (c *clockMonitor) reading() (nowMs int64, hasJumped bool) {
+	nowMs = c.wallClock().UnixMilli()
+	return nowMs, c.rules.Jumped(nowMs, time.Now())
 }

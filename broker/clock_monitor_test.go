@@ -29,7 +29,8 @@ func (m *testCluster) expiringTopic() int32 {
 func (m *testCluster) retained() bool {
 	for range 3 { // roll the segment, flush it, delete it
 		for _, n := range m.nodes {
-			n.cleaner.retentionRound(n.clock.wallClock().UnixMilli())
+			nowMs, _ := n.clock.reading()
+			n.cleaner.retentionRound(nowMs)
 			if err := n.storage.checkpoint(); err != nil {
 				m.t.Fatal(err)
 			}

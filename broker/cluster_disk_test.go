@@ -108,7 +108,7 @@ func (m *testCluster) awaitAllVoters() {
 	m.t.Helper()
 	m.await("exactly the running nodes to vote", func() bool {
 		for _, n := range m.nodes {
-			c := n.Raft().ConfState
+			c := n.RaftStatus().ConfState
 			for _, voter := range m.nodes {
 				if len(c.GetVoters()) != len(m.nodes) || len(c.GetVotersOutgoing()) > 0 ||
 					!slices.Contains(c.GetVoters(), voter.Identity().MemberID) {

@@ -183,7 +183,7 @@ func (m *testCluster) awaitThreeVoters() {
 	m.t.Helper()
 	m.await("three voters", func() bool {
 		for _, n := range m.nodes {
-			if c := n.Raft().ConfState; len(c.GetVoters()) != 3 || len(c.GetVotersOutgoing()) > 0 {
+			if c := n.RaftStatus().ConfState; len(c.GetVoters()) != 3 || len(c.GetVotersOutgoing()) > 0 {
 				return false
 			}
 		}
@@ -360,7 +360,7 @@ func TestLostDisk(t *testing.T) {
 		}
 		m.awaitInSync("t")
 		m.await("three voters, the lost one not among them", func() bool {
-			c := m.nodes[id].Raft().ConfState // during a joint configuration the old voters count too
+			c := m.nodes[id].RaftStatus().ConfState // during a joint configuration the old voters count too
 			return len(c.GetVoters()) == 3 && len(c.GetVotersOutgoing()) == 0 &&
 				!slices.Contains(c.GetVoters(), old.MemberID)
 		})
@@ -393,7 +393,7 @@ func TestOldDisk(t *testing.T) {
 	m.await("the topic on node 2", func() bool { return m.nodes[2].Image().Topics["later"] != nil })
 	id, reached := m.nodes[2].Identity(), m.nodes[2].heartbeats.durablePosition()
 	m.await("node 1 to know the durable position of node 2", func() bool {
-		return !m.nodes[1].heartbeats.positions.Observe(id.DirectoryID, controller.DurablePosition{}).IsBehind(reached)
+		return !m.nodes[1].heartbeats.Positions().Observe(id.DirectoryID, controller.DurablePosition{}).IsBehind(reached)
 	})
 	m.powerOff(2)
 	for _, id := range []int32{1, 3} { // a node remembers the positions of the others across a restart
@@ -404,9 +404,9 @@ func TestOldDisk(t *testing.T) {
 		m.start(map[int32]*vfs.Mem{id: n.disk})
 	}
 	m.start(map[int32]*vfs.Mem{2: old})
-	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].guard.rolledBack.Load() {
+	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].guard.isRolledBack() {
 		t.Errorf("member %x is back in the quorum with a restored disk (rollback detected: %v)", now.MemberID,
-			m.nodes[2].guard.rolledBack.Load())
+			m.nodes[2].guard.isRolledBack())
 	}
 	m.awaitInSync("t")
 	m.awaitInSync("later")
@@ -461,7 +461,7 @@ func TestShrink(t *testing.T) {
 		var leader int32
 		m.await("a leader", func() bool {
 			for id, n := range m.nodes {
-				if st := n.Raft(); st.Leader == st.MemberID {
+				if st := n.RaftStatus(); st.Leader == st.MemberID {
 					leader = id
 				}
 			}
@@ -486,7 +486,7 @@ func TestShrink(t *testing.T) {
 		})
 		m.await("one voter, which is not the removed node", func() bool {
 			for id, n := range m.nodes {
-				if st := n.Raft(); id != leader &&
+				if st := n.RaftStatus(); id != leader &&
 					(len(st.ConfState.GetVoters()) != 1 || len(st.ConfState.GetVotersOutgoing()) > 0 ||
 						st.Leader == 0 || brokerOfMember(n.Image(), st.Leader) == nil) {
 					return false
@@ -530,5 +530,5 @@ func awaitNoConnections(t *testing.T, address string) {
 func TestFive(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3, 4, 5)
-	m.await("five voters", func() bool { return len(m.nodes[5].Raft().ConfState.GetVoters()) == 5 })
+	m.await("five voters", func() bool { return len(m.nodes[5].RaftStatus().ConfState.GetVoters()) == 5 })
 }

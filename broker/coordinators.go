@@ -35,6 +35,20 @@ type coordinators struct {
 	transactions *coordinator.TxnCoordinator
 }
 
+// newCoordinators creates the part without coordinators, which start adds.
+func newCoordinators(
+	p *sharedParts, leaders *leaderLogs, lease *leaseManager, reg *registrar, clock *clockMonitor,
+) *coordinators {
+	return &coordinators{
+		nodeEnv:   p.nodeEnv,
+		meta:      p.meta,
+		leaders:   leaders,
+		lease:     lease,
+		registrar: reg,
+		clock:     clock,
+	}
+}
+
 // start creates both coordinators. They have no partitions until updateLeadership loads them.
 func (c *coordinators) start(txns *txnRouter) {
 	meta := c.meta
@@ -79,6 +93,12 @@ func (c *coordinators) close() {
 	c.transactions.Close()
 	c.groups.Close()
 }
+
+// Groups returns the group coordinator, or nil before start.
+func (c *coordinators) Groups() *coordinator.Coordinator { return c.groups }
+
+// Transactions returns the transaction coordinator, or nil before start.
+func (c *coordinators) Transactions() *coordinator.TxnCoordinator { return c.transactions }
 
 // followTopics tells the group coordinator which topics were deleted, hidden, revealed or purged between two images.
 func (c *coordinators) followTopics(previous, image *metadata.Image) {

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"chronik.dev/chronik/broker/cluster/consensus"
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
@@ -21,6 +22,8 @@ const (
 	probeTimeout     = time.Second
 	minProbeInterval = 50 * time.Millisecond // between two rounds
 	maxProbeInterval = time.Second
+	// leaderPollInterval is how often awaitOtherLeader asks the other nodes.
+	leaderPollInterval = 500 * time.Millisecond
 	// maxRequestedProbes limits the addresses that other nodes can add to a round of probes.
 	maxRequestedProbes = 32
 )
@@ -66,13 +69,20 @@ type directoryGuard struct {
 	bestLog      raftLogEnd        // see tryResume; normally zero
 }
 
-func newDirectoryGuard(
-	env *nodeEnv, life *lifecycle, meta *metaClient, storage *localStorage, clock *clockMonitor, incidents *incidentLog,
-) *directoryGuard {
+// newDirectoryGuard creates the guard. checkDirectory and startProbes start it.
+func newDirectoryGuard(p *sharedParts, clock *clockMonitor) *directoryGuard {
 	return &directoryGuard{
-		nodeEnv: env, life: life, meta: meta, storage: storage, clock: clock, incidents: incidents,
-		wake: make(chan struct{}, 1), compared: map[[16]byte]bool{}, verified: map[uint64]bool{},
-		requested: map[string]bool{}, responded: map[string]bool{},
+		nodeEnv:   p.nodeEnv,
+		life:      p.life,
+		meta:      p.meta,
+		storage:   p.storage,
+		incidents: p.incidents,
+		clock:     clock,
+		wake:      make(chan struct{}, 1),
+		compared:  map[[16]byte]bool{},
+		verified:  map[uint64]bool{},
+		requested: map[string]bool{},
+		responded: map[string]bool{},
 	}
 }
 
@@ -116,7 +126,7 @@ func (g *directoryGuard) startProbes(ctx context.Context, handler peer.Handler) 
 			return err
 		}
 	}
-	ctx, g.cancelProbes = context.WithCancel(g.life.draining)
+	ctx, g.cancelProbes = context.WithCancel(g.life.Draining())
 	g.probing.Go(func() { g.runProbes(ctx) })
 	return nil
 }
@@ -132,7 +142,7 @@ func (g *directoryGuard) stopProbes() {
 func (g *directoryGuard) runProbes(ctx context.Context) {
 	// The rounds are frequent during startup, which waits for a verified leader, and slow down once the node is ready.
 	for wait := time.Duration(0); ; wait = min(wait+minProbeInterval/5, maxProbeInterval) {
-		if g.life.ready.Load() {
+		if g.life.isReady() {
 			wait = maxProbeInterval
 		}
 		select {
@@ -151,7 +161,7 @@ func (g *directoryGuard) runProbes(ctx context.Context) {
 		}
 		if err != nil {
 			g.life.fail(err)
-			g.life.drain()
+			g.life.endWaits()
 			return
 		}
 	}
@@ -161,7 +171,7 @@ func (g *directoryGuard) runProbes(ctx context.Context) {
 func (g *directoryGuard) probeRound(ctx context.Context, first bool) error {
 	// A member without a leader probes all addresses. It may have been removed, or all nodes may have moved, in which
 	// case the handshake gives the others its new address.
-	results := g.probeAll(ctx, g.probeTargets(g.meta.raft.Status().Leader == 0))
+	results := g.probeAll(ctx, g.probeTargets(g.meta.Raft().Status().Leader == 0))
 	if err := errors.Join(g.checkCopy(ctx, results), g.checkForeignCluster(results, first)); err != nil {
 		return err
 	}
@@ -239,7 +249,7 @@ func (g *directoryGuard) verifyResponse(r probeResult) {
 		g.verified[r.node.Member] = true
 	}
 	// An address whose node is not in the quorum yet stays due, so later rounds probe it again.
-	g.responded[r.address] = isQuorumMember(g.meta.raft.Status().ConfState, r.node.Member)
+	g.responded[r.address] = isQuorumMember(g.meta.Raft().Status().ConfState, r.node.Member)
 }
 
 // isVerified reports whether a member was probed and had no objection.
@@ -274,6 +284,9 @@ func (g *directoryGuard) mayExchange(member uint64, address string) bool {
 // raftTransport sends Raft messages to verified members, and drops the others.
 type raftTransport struct{ guard *directoryGuard }
 
+// transport returns the transport for Raft.
+func (g *directoryGuard) transport() consensus.Transport { return raftTransport{g} }
+
 func (t raftTransport) Send(messages []*raftpb.Message) {
 	g := t.guard
 	for i, m := range messages {
@@ -281,7 +294,7 @@ func (t raftTransport) Send(messages []*raftpb.Message) {
 			g.network.Send(messages[i : i+1])
 		} else if m.GetType() == raftpb.MsgSnap && g.meta.isRaftStarted() {
 			// Raft sends a follower nothing more until it learns the outcome of a snapshot.
-			g.meta.raft.ReportSnapshot(m.GetTo(), false)
+			g.meta.Raft().ReportSnapshot(m.GetTo(), false)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (g *directoryGuard) handleOutdated(by peer.Node) {
 	g.excludeOnce.Do(func() {
 		g.life.fail(g.excludeDirectory(datadir.Exclusion{Reason: reason, RecoveryEpoch: by.Recovery.Epoch}))
 	})
-	g.life.drain()
+	g.life.endWaits()
 }
 
 // checkPeersSetting rejects a member of a cluster that is configured as a single node. It could win an election, and
@@ -83,7 +83,7 @@ func (g *directoryGuard) checkPeersSetting() error {
 	if len(g.static.Peers()) > 0 {
 		return nil
 	}
-	image, conf := g.meta.Image(), g.meta.raft.Status().ConfState
+	image, conf := g.meta.Image(), g.meta.Raft().Status().ConfState
 	var addresses []string
 	for _, id := range slices.Sorted(maps.Keys(image.Brokers)) {
 		if r := image.Brokers[id]; id != g.nodeID && isQuorumMember(conf, r.Member) {
@@ -170,13 +170,13 @@ func (g *directoryGuard) checkForeignCluster(results []probeResult, starting boo
 // reportsRemoval reports whether a node knows at least as much of the Raft log as this one, and does not list this
 // member.
 func (g *directoryGuard) reportsRemoval(r probeResult) bool {
-	return r.GetRemovedBy() > 0 && r.GetRemovedBy() >= g.meta.raft.Status().LastIndex
+	return r.GetRemovedBy() > 0 && r.GetRemovedBy() >= g.meta.Raft().Status().LastIndex
 }
 
 // followsOtherLeader reports whether this member is the only voter, while a node that it does not count as a member
 // follows another leader of the same cluster.
 func (g *directoryGuard) followsOtherLeader(r probeResult) bool {
-	self := g.meta.raft.Status()
+	self := g.meta.Raft().Status()
 	onlyVoter := slices.Equal(allVoters(self.ConfState), []uint64{self.MemberID})
 	return onlyVoter && !isQuorumMember(self.ConfState, r.node.Member) &&
 		r.GetLeader() != 0 && r.GetLeader() != self.MemberID
@@ -186,7 +186,7 @@ func (g *directoryGuard) followsOtherLeader(r probeResult) bool {
 // raft/ was rebuilt as a cluster of one claims that of all the others, so one node is never enough to put replicas at
 // risk.
 func (g *directoryGuard) checkRemoved(results []probeResult) error {
-	self := g.meta.raft.Status()
+	self := g.meta.Raft().Status()
 	voters := allVoters(self.ConfState)
 	if len(voters) == 0 {
 		return nil // this member is still joining

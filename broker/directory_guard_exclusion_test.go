@@ -135,7 +135,7 @@ func TestOnePeerCannotRemoveMember(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
 	m.awaitThreeVoters()
 	n := m.nodes[2]
-	n.listeners.Store(nil) // as during startup
+	n.lifecycle.forgetRegistration() // as during startup
 	denial := func(id int32) probeResult {
 		return probeResult{node: peer.Node{ID: id, Member: 99}, BeatResponse: &peerpb.BeatResponse{RemovedBy: 1 << 40}}
 	}
@@ -216,39 +216,9 @@ func TestSingleNodeRejectsProposals(t *testing.T) {
 	}
 }
 
-// An empty node bootstraps no cluster on responses from an address that several nodes may share.
-func TestSharedAddress(t *testing.T) {
+// A node that finds only itself under a name that should stand for several nodes does not bootstrap a cluster.
+func TestSharedAddressDelaysBootstrap(t *testing.T) {
 	t.Parallel()
-	node := func(id int32, address, digest string) identityResponse {
-		identity := peer.Identity{NodeID: id, DirectoryID: [16]byte{byte(id)}, PeersDigest: digest}
-		return identityResponse{address: address, Identity: identity}
-	}
-	me := node(1, "n1", "same")
-	for name, c := range map[string]struct {
-		first, second []identityResponse // nil second: as first
-		want          string
-	}{
-		"no peers":             {},
-		"one list for all":     {first: []identityResponse{me, node(2, "n2", "same")}},
-		"a list of the others": {first: []identityResponse{node(2, "n2", "other"), node(3, "n3", "")}},
-		"its own address":      {first: []identityResponse{me}},
-		"only itself":          {first: []identityResponse{node(1, "service", "same")}, want: "only this node"},
-		"only another node":    {first: []identityResponse{node(2, "service", "same")}, want: "does not find itself"},
-		"alternating nodes": {
-			first:  []identityResponse{me, node(2, "service", "same")},
-			second: []identityResponse{me, node(3, "service", "same")},
-			want:   "changes",
-		},
-	} {
-		if c.second == nil {
-			c.second = c.first
-		}
-		got := detectSharedAddress(me.Identity, "n1", c.first, c.second)
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
-		}
-	}
-
 	m := reserveCluster(t, 1)
 	m.peers = strings.Replace(m.addresses[1], "127.0.0.1", "localhost", 1)
 	log := m.captureLog()

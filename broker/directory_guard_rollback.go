@@ -91,7 +91,7 @@ func (g *directoryGuard) suspension() error {
 
 // raftFailure returns why Raft stopped by itself, or nil. A rollback that only Raft detected leads to a restart.
 func (g *directoryGuard) raftFailure() error {
-	err := g.meta.raft.Err()
+	err := g.meta.Raft().Err()
 	if errors.Is(err, consensus.ErrDiverged) {
 		return g.adviseOnDivergence(err)
 	}
@@ -119,7 +119,7 @@ func (g *directoryGuard) awaitRejoinOrResume(ctx context.Context) error {
 		results = slices.DeleteFunc(results, func(r probeResult) bool { return r.err != nil })
 		// A node counts only if it reports itself as the leader. A follower may still name a leader that is gone.
 		if slices.ContainsFunc(results, func(r probeResult) bool { return r.GetLeader() == r.node.Member }) {
-			if err := errors.Join(g.meta.raft.Stop(), g.discardRaftState(cause)); err != nil {
+			if err := errors.Join(g.meta.Raft().Stop(), g.discardRaftState(cause)); err != nil {
 				return err
 			}
 			return fmt.Errorf("%w: %w", cause, ErrRestart)
@@ -182,7 +182,7 @@ func (g *directoryGuard) awaitOtherLeader(ctx context.Context, cause error) erro
 		select {
 		case <-ctx.Done():
 			return errors.Join(cause, context.Cause(ctx))
-		case <-time.After(joinRetryInterval):
+		case <-time.After(leaderPollInterval):
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (g *directoryGuard) awaitOtherLeader(ctx context.Context, cause error) erro
 func (g *directoryGuard) tryResume(results []probeResult) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	best, ok := mayResume(g.meta.raft.Status(), g.peerRecorded.RaftIndex, results)
+	best, ok := mayResume(g.meta.Raft().Status(), g.peerRecorded.RaftIndex, results)
 	if ok {
 		g.suspended, g.bestLog, g.raftIndex = nil, best, best.index
 	}
@@ -239,7 +239,7 @@ func (g *directoryGuard) allowsElectionMessage(m *raftpb.Message) bool {
 		candidate = raftLogEnd{m.GetLogTerm(), m.GetIndex()}
 	case raftpb.MsgPreVoteResp, raftpb.MsgVoteResp:
 		// A vote response is addressed to this member, so the candidate's log is its own.
-		self := g.meta.raft.Status()
+		self := g.meta.Raft().Status()
 		candidate = raftLogEnd{self.LastTerm, self.LastIndex}
 	default:
 		return true
@@ -253,7 +253,7 @@ func (g *directoryGuard) allowsElectionMessage(m *raftpb.Message) bool {
 func (g *directoryGuard) checkRecoveredWAL() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.walLSN, g.walOpen = uint64(g.storage.wal.Synced()), true
+	g.walLSN, g.walOpen = uint64(g.storage.WAL().Synced()), true
 	g.checkWALRollbackLocked()
 }
 
@@ -274,16 +274,16 @@ func (g *directoryGuard) checkWALRollbackLocked() {
 // checkLiveRollback detects a rollback of a running node, as when a virtual machine is reverted with its memory: a
 // verified member has recorded a position past the end of the logs.
 func (g *directoryGuard) checkLiveRollback(node int32, r *peerpb.BeatResponse) {
-	if !g.life.ready.Load() {
+	if !g.life.isReady() {
 		return // a new member may not have caught up with its predecessor
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if lsn := uint64(g.storage.wal.Synced()); lsn < r.GetHighestLsn() {
+	if lsn := uint64(g.storage.WAL().Synced()); lsn < r.GetHighestLsn() {
 		g.walLSN, g.peerRecorded.LSN = lsn, r.GetHighestLsn()
 		g.checkWALRollbackLocked()
 	}
-	if last := g.meta.raft.Status().LastIndex; last < r.GetHighestRaftIndex() && !g.newMember {
+	if last := g.meta.Raft().Status().LastIndex; last < r.GetHighestRaftIndex() && !g.newMember {
 		g.suspendLocked(raftRollbackError(last, node, r.GetHighestRaftIndex()))
 	}
 }
@@ -299,7 +299,7 @@ func raftRollbackError(lastIndex uint64, witness int32, lostIndex uint64) error 
 // leader.
 func (g *directoryGuard) checkSingleVoterRollback(logs []*partition.Log) error {
 	image := g.meta.Image()
-	if len(g.meta.raft.Status().ConfState.GetVoters()) != 1 {
+	if len(g.meta.Raft().Status().ConfState.GetVoters()) != 1 {
 		return nil
 	}
 	for _, l := range logs {
@@ -330,3 +330,12 @@ func (g *directoryGuard) markRollbackRegistered() {
 		g.logger.Warn("the next startup will treat the data directory as rolled back again", "error", err)
 	}
 }
+
+// isRolledBack reports whether the data directory was found to be rolled back.
+func (g *directoryGuard) isRolledBack() bool { return g.rolledBack.Load() }
+
+// isRollbackRegistered reports whether a registration has reported the rollback.
+func (g *directoryGuard) isRollbackRegistered() bool { return g.rollbackRegistered.Load() }
+
+// setRaftIndex records the last index of the Raft log at startup. It is called before the first probe.
+func (g *directoryGuard) setRaftIndex(index uint64) { g.raftIndex = index }

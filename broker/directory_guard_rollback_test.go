@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
@@ -11,7 +10,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"chronik.dev/chronik/broker/cluster/consensus"
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
@@ -101,7 +99,7 @@ func (m *testCluster) checkpointPositions() {
 			m.await("the others to know the durable position", func() bool {
 				n.heartbeats.sendHeartbeats()
 				return other == n ||
-					!other.heartbeats.positions.Observe(n.Identity().DirectoryID, controller.DurablePosition{}).
+					!other.heartbeats.Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{}).
 						IsBehind(
 							reached)
 			})
@@ -132,7 +130,7 @@ func TestRestoredNodeRejoins(t *testing.T) {
 	m.produce("t")
 	m.powerOff(id)
 	for _, n := range m.nodes {
-		n.heartbeats.positions.Reset(was.DirectoryID, controller.DurablePosition{LSN: 1 << 40})
+		n.heartbeats.Positions().Reset(was.DirectoryID, controller.DurablePosition{LSN: 1 << 40})
 	}
 	m.start(map[int32]*vfs.Mem{id: old})
 	// The restored replica is in the ISR before it has caught up. It only may not lead until then.
@@ -149,14 +147,14 @@ func TestRestoredNodeRejoins(t *testing.T) {
 	m.await("the reset of the former durable position", func() bool {
 		m.nodes[id].heartbeats.sendHeartbeats()
 		for _, n := range m.nodes {
-			if n.heartbeats.positions.Observe(was.DirectoryID, controller.DurablePosition{}).LSN == 1<<40 {
+			if n.heartbeats.Positions().Observe(was.DirectoryID, controller.DurablePosition{}).LSN == 1<<40 {
 				return false
 			}
 		}
 		return true
 	})
 	m.start(map[int32]*vfs.Mem{id: m.powerOff(id)})
-	if n := m.nodes[id]; n.Identity() != now || n.guard.rolledBack.Load() {
+	if n := m.nodes[id]; n.Identity() != now || n.guard.isRolledBack() {
 		t.Error("an ordinary restart was taken for another rollback")
 	}
 }
@@ -177,9 +175,9 @@ func TestRejoinOfPeerIsNoRollback(t *testing.T) {
 	}
 	m.start(map[int32]*vfs.Mem{2: disk})
 	m.await("the new member probed", func() bool {
-		return n.guard.isVerified(m.nodes[2].Identity().MemberID) || n.guard.rolledBack.Load()
+		return n.guard.isVerified(m.nodes[2].Identity().MemberID) || n.guard.isRolledBack()
 	})
-	if n.guard.rolledBack.Load() {
+	if n.guard.isRolledBack() {
 		t.Errorf("the intact node takes itself for rolled back: %v", n.guard.suspension())
 	}
 }
@@ -260,7 +258,7 @@ func TestRollbackNoticedByRaft(t *testing.T) {
 	id, leader := m.follower()
 	n, was := m.nodes[id], m.nodes[id].Identity().MemberID
 	from := m.nodes[leader].Identity().MemberID
-	n.raft.Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40))})
+	n.metaClient.Raft().Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40))})
 	if <-n.Failed(); !errors.Is(n.Err(), ErrRestart) {
 		t.Fatalf("the node stopped with %v", n.Err())
 	}
@@ -298,7 +296,7 @@ func TestRollbackNoticedLate(t *testing.T) {
 			})
 		},
 		"after a revert of the running machine": func(n, witness *testNode) {
-			witness.heartbeats.positions.Observe(n.Identity().DirectoryID, controller.DurablePosition{LSN: 1 << 40})
+			witness.heartbeats.Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{LSN: 1 << 40})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -311,63 +309,10 @@ func TestRollbackNoticedLate(t *testing.T) {
 			epoch := n.Image().Brokers[id].Epoch
 			reveal(n, witness)
 			m.await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
-			if !n.guard.rolledBack.Load() || n.Err() != nil {
-				t.Errorf("rolled back: %v, error: %v", n.guard.rolledBack.Load(), n.Err())
+			if !n.guard.isRolledBack() || n.Err() != nil {
+				t.Errorf("rolled back: %v, error: %v", n.guard.isRolledBack(), n.Err())
 			}
 		})
-	}
-}
-
-func TestMayResume(t *testing.T) {
-	self := consensus.Status{MemberID: 1, LastTerm: 2, LastIndex: 10}
-	self.ConfState = &raftpb.ConfState{Voters: []uint64{3, 1, 2}}
-	voter := func(member, term, index uint64, suspended bool) probeResult {
-		return probeResult{node: peer.Node{Member: member}, BeatResponse: &peerpb.BeatResponse{
-			Voters: []uint64{1, 2, 3}, LastTerm: term, LastIndex: index, Suspended: suspended,
-		}}
-	}
-	otherVoters := voter(3, 2, 30, false)
-	otherVoters.Voters = []uint64{2, 3, 4}
-	for name, c := range map[string]struct {
-		others []probeResult
-		want   bool
-	}{
-		"the intact log is the best":    {[]probeResult{voter(2, 2, 20, true), voter(3, 2, 30, false)}, true},
-		"it ties with a suspended one":  {[]probeResult{voter(2, 2, 30, true), voter(3, 2, 30, false)}, true},
-		"a voter is down":               {[]probeResult{voter(3, 2, 30, false)}, false},
-		"the others are a majority":     {[]probeResult{voter(2, 2, 30, false), voter(3, 2, 30, false)}, false},
-		"the best log was rolled back":  {[]probeResult{voter(2, 3, 25, true), voter(3, 2, 30, false)}, false},
-		"no log reaches the lost index": {[]probeResult{voter(2, 2, 12, true), voter(3, 2, 19, false)}, false},
-		"the configurations differ":     {[]probeResult{voter(2, 2, 20, true), otherVoters}, false},
-	} {
-		if _, got := mayResume(self, 20, c.others); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
-		}
-	}
-}
-
-// A member that has resumed votes for no log that is less complete than the best one, and does not campaign with its
-// own.
-func TestResumedMemberElectsOnlyTheBestLog(t *testing.T) {
-	t.Parallel()
-	n, err := openBroker(t, vfs.NewMem(1))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = n.Close(context.Background()) }()
-	n.guard.bestLog = raftLogEnd{term: 50, index: 100}
-	for _, c := range []struct {
-		kind  raftpb.MessageType
-		index uint64
-		want  bool
-	}{
-		{raftpb.MsgPreVote, 99, false}, {raftpb.MsgVote, 99, false}, {raftpb.MsgVote, 100, true},
-		{raftpb.MsgPreVoteResp, 100, false}, {raftpb.MsgApp, 1, true},
-	} {
-		message := &raftpb.Message{Type: c.kind.Enum(), LogTerm: new(uint64(50)), Index: &c.index}
-		if got := n.guard.allowsElectionMessage(message); got != c.want {
-			t.Errorf("%v at index %d: %v, want %v", c.kind, c.index, got, c.want)
-		}
 	}
 }
 

@@ -62,6 +62,18 @@ func (s *diskSpace) isFull(node int32) bool {
 	return full
 }
 
+// isLocalFull reports whether the disk of this node is full.
+func (s *diskSpace) isLocalFull() bool { return s.full.Load() }
+
+// Reserve returns how many bytes must stay free.
+func (s *diskSpace) Reserve() int64 { return s.reserve }
+
+// LowBelow returns the free space below which the trash is purged.
+func (s *diskSpace) LowBelow() int64 { return s.lowBelow }
+
+// BecameLow returns a channel that holds a value after a check has found less free space than LowBelow.
+func (s *diskSpace) BecameLow() <-chan struct{} { return s.becameLow }
+
 // maxLowSpaceBytes caps the tenth of a disk below which its free space counts as low.
 const maxLowSpaceBytes = 10 << 30
 

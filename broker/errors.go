@@ -31,6 +31,11 @@ func errorf(code *kerr.Error, format string, args ...any) *Error {
 	return &Error{Code: code.Code, Message: fmt.Sprintf(format, args...)}
 }
 
+// wrapErrorf returns an Error that wraps cause.
+func wrapErrorf(cause error, code *kerr.Error, format string, args ...any) *Error {
+	return &Error{Code: code.Code, Message: fmt.Sprintf(format, args...), cause: cause}
+}
+
 // PermanentError means that a node cannot start or continue until an operator has changed its settings or its data
 // directory. A restart would fail in the same way, or would begin on an empty directory.
 type PermanentError struct{ reason string }
@@ -44,13 +49,6 @@ func permanentErrorf(format string, args ...any) error {
 // ErrStaleMetadata is wrapped by errors about partitions that this node does not know or has not opened. They may have
 // just been created through another node. A caller gets the definitive result if it calls SyncMetadata first.
 var ErrStaleMetadata = errors.New("the metadata of this node may not have the partition yet")
-
-// staleMetadataErrorf returns an Error that wraps ErrStaleMetadata.
-func staleMetadataErrorf(code *kerr.Error, format string, args ...any) *Error {
-	e := errorf(code, format, args...)
-	e.cause = ErrStaleMetadata
-	return e
-}
 
 // ErrLeaseExpired is the cause when the metadata names this node as a partition's leader, but the node's lease has
 // expired. After a pause of the process or of the controller, the next heartbeat usually renews it.
@@ -131,9 +129,7 @@ var commandErrorCodes = []errorMapping{
 func commandError(err error) error {
 	for _, c := range commandErrorCodes {
 		if errors.Is(err, c.err) {
-			e := errorf(c.code, "%v", err)
-			e.cause = err
-			return e
+			return wrapErrorf(err, c.code, "%v", err)
 		}
 	}
 	return fmt.Errorf("metadata command rejected: %w", err)

@@ -19,9 +19,9 @@ type FollowerLog struct {
 // FollowerLog returns this node's replica of a partition if it is an intact in-sync follower. The node must hold its
 // lease, because without one it may have been removed from the ISR without knowing.
 func (b *Broker) FollowerLog(t *metadata.Topic, index int32) (l FollowerLog, ok bool) {
-	id, manager := ident.TopicPartition{TopicID: t.ID, Partition: index}, b.leaders.replication.manager
+	id, manager := ident.TopicPartition{TopicID: t.ID, Partition: index}, b.replication.Manager()
 	l = FollowerLog{Log: b.logs.openLog(id), Epoch: t.Partitions[index].LeaderEpoch}
-	if l.Log == nil || manager == nil || !b.leaders.lease.holdsLease() {
+	if l.Log == nil || manager == nil || !b.lease.holdsLease() {
 		return FollowerLog{}, false
 	}
 	if l.session, ok = manager.ReadableSession(id, l.Log, l.Epoch); !ok {
@@ -32,7 +32,7 @@ func (b *Broker) FollowerLog(t *metadata.Topic, index int32) (l FollowerLog, ok 
 
 // ReadReplicas returns the followers in a rack that can serve a consumer at an offset of a log that this node leads.
 func (b *Broker) ReadReplicas(l LeaderLog, rack string, offset int64) (nodes []int32) {
-	image, id, manager := b.Image(), replicaID(l.Log), b.leaders.replication.manager
+	image, id, manager := b.Image(), replicaID(l.Log), b.replication.Manager()
 	t := image.TopicsByID[id.TopicID]
 	if !l.Replicated || t == nil || manager == nil {
 		return nil

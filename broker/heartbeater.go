@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/storage/logstate"
 )
 
@@ -40,6 +41,32 @@ type heartbeater struct {
 	stops     peerStops
 }
 
+// newHeartbeater creates the part that sends and receives heartbeats.
+func newHeartbeater(
+	p *sharedParts, clock *clockMonitor, reg *registrar, members *membership,
+) *heartbeater {
+	return &heartbeater{
+		nodeEnv:    p.nodeEnv,
+		life:       p.life,
+		meta:       p.meta,
+		storage:    p.storage,
+		space:      p.space,
+		clock:      clock,
+		guard:      members.guard,
+		registrar:  reg,
+		lease:      members.lease,
+		membership: members,
+	}
+}
+
+// Positions returns the highest durable positions that the other nodes have reported.
+func (h *heartbeater) Positions() *controller.PositionTracker { return &h.positions }
+
+// stopConditions returns a condition for each registered node that has stopped itself.
+func (h *heartbeater) stopConditions() []condition.Condition {
+	return h.stops.conditions(h.meta.Image())
+}
+
 // isResponsive reports whether a node is this one, or has recently responded to its latest heartbeat.
 func (h *heartbeater) isResponsive(node int32) bool {
 	last, responded := h.responses.Load(node)
@@ -59,7 +86,7 @@ func (h *heartbeater) loadPositions() {
 // durablePosition returns how far the fsynced logs of this node reach. It uses the applied Raft index, because the end
 // of the Raft log can be truncated.
 func (h *heartbeater) durablePosition() controller.DurablePosition {
-	return controller.DurablePosition{LSN: uint64(h.storage.wal.Synced()), RaftIndex: h.meta.raft.Status().Applied}
+	return controller.DurablePosition{LSN: uint64(h.storage.WAL().Synced()), RaftIndex: h.meta.Raft().Status().Applied}
 }
 
 // run sends heartbeats until the node closes.
@@ -71,11 +98,11 @@ func (h *heartbeater) run() {
 	defer ticker.Stop()
 	for {
 		select {
-		case <-h.life.quit:
+		case <-h.life.Quit():
 			return
 		case <-ticker.C:
 			h.space.check()
-			h.membership.resignIfDiskUnusable(h.life.draining)
+			h.membership.resignIfDiskUnusable(h.life.Draining())
 			h.sendHeartbeats()
 			h.registrar.registerRollback()
 		}
@@ -84,12 +111,12 @@ func (h *heartbeater) run() {
 
 // sendHeartbeats sends one heartbeat to every verified member, and evaluates the responses.
 func (h *heartbeater) sendHeartbeats() {
-	ctx, cancel := context.WithTimeout(h.life.draining, heartbeatTimeout)
+	ctx, cancel := context.WithTimeout(h.life.Draining(), heartbeatTimeout)
 	defer cancel()
 	position := h.durablePosition()
 	request := &peerpb.BeatRequest{
 		NodeId: h.nodeID, SyncedLsn: position.LSN, RaftIndex: position.RaftIndex,
-		DiskFull: h.space.isFull(h.nodeID), ResetExtent: h.guard.rollbackRegistered.Load(),
+		DiskFull: h.space.isFull(h.nodeID), ResetExtent: h.guard.isRollbackRegistered(),
 	}
 	var wg sync.WaitGroup
 	for _, other := range h.meta.Image().Brokers {
@@ -123,13 +150,12 @@ func (h *heartbeater) handleHeartbeat(
 	h.stops.observe(h.meta.Image(), from, r.GetStop())
 	h.space.setPeerFull(from.ID, r.GetDiskFull())
 	highest := h.recordPosition(ctx, from, r)
-	status := h.meta.raft.Status()
+	status := h.meta.Raft().Status()
 	response := &peerpb.BeatResponse{
 		Leader: status.Leader, HighestLsn: highest.LSN, HighestRaftIndex: highest.RaftIndex,
 		LastTerm: status.LastTerm, LastIndex: status.LastIndex, Voters: allVoters(status.ConfState),
-		TimeMs: h.clock.wallClock().UnixMilli(),
 	}
-	response.ClockJumped = h.clock.rules.Jumped(response.TimeMs, time.Now())
+	response.TimeMs, response.ClockJumped = h.clock.reading()
 	if h.guard.suspension() != nil {
 		// The metadata of a suspended member is out of date, so it makes no claim about the sender.
 		response.Suspended, response.Leader = true, 0
@@ -168,8 +194,8 @@ func (h *heartbeater) recordPosition(
 	}
 	// This is a probe. A leader also knows what the member has acknowledged since its last report. Entries that are not
 	// committed do not count, because another leader may have truncated them.
-	commit := h.meta.raft.Status().Commit
-	members, _ := h.meta.raft.Members(ctx) // fails if this node is stopping or the call was canceled
+	commit := h.meta.Raft().Status().Commit
+	members, _ := h.meta.Raft().Members(ctx) // fails if this node is stopping or the call was canceled
 	for _, m := range members {
 		if m.ID == from.Member {
 			highest.RaftIndex = max(highest.RaftIndex, min(m.Match, commit))

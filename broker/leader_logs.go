@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
@@ -25,7 +24,7 @@ type LeaderLog struct {
 // CheckEpochStarted rejects writes to a partition that was just created and has not begun its first leader epoch.
 func (l LeaderLog) CheckEpochStarted() error {
 	if l.Replicated && l.LeaderEpoch() < 0 {
-		return staleMetadataErrorf(kerr.NotLeaderForPartition, "%s has not begun its first leader epoch yet", l.Name())
+		return wrapErrorf(ErrStaleMetadata, kerr.NotLeaderForPartition, "%s has not begun its first leader epoch yet", l.Name())
 	}
 	return nil
 }
@@ -39,14 +38,26 @@ type leaderLogs struct {
 	storage     *localStorage
 	lease       *leaseManager
 	replication *replication
-	lagMeter    lag.Meter // caches what it has read from these logs
+}
+
+// newLeaderLogs creates the lookup of led partitions.
+func newLeaderLogs(p *sharedParts, lease *leaseManager, repl *replication) *leaderLogs {
+	return &leaderLogs{
+		nodeEnv:     p.nodeEnv,
+		meta:        p.meta,
+		logs:        p.logs,
+		rounds:      p.rounds,
+		storage:     p.storage,
+		lease:       lease,
+		replication: repl,
+	}
 }
 
 // lookupByName is like lookup, but takes a topic name.
 func (ll *leaderLogs) lookupByName(topic string, index int32) (LeaderLog, error) {
 	t, exists := ll.meta.Image().Topics[topic]
 	if !exists {
-		return LeaderLog{}, staleMetadataErrorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", topic)
+		return LeaderLog{}, wrapErrorf(ErrStaleMetadata, kerr.UnknownTopicOrPartition, "topic %q does not exist", topic)
 	}
 	return ll.lookup(t, index)
 }
@@ -56,10 +67,8 @@ func (ll *leaderLogs) lookupByName(topic string, index int32) (LeaderLog, error)
 func (ll *leaderLogs) lookup(t *metadata.Topic, index int32) (LeaderLog, error) {
 	l, err := ll.lookupIgnoringLease(t, index)
 	if err == nil && l.Replicated && !ll.lease.holdsLease() {
-		e := errorf(kerr.NotLeaderForPartition,
+		return LeaderLog{}, wrapErrorf(ErrLeaseExpired, kerr.NotLeaderForPartition,
 			"%s-%d may have another leader by now: the lease of this node has expired", t.Name, index)
-		e.cause = ErrLeaseExpired
-		return LeaderLog{}, e
 	}
 	return l, err
 }
@@ -67,7 +76,7 @@ func (ll *leaderLogs) lookup(t *metadata.Topic, index int32) (LeaderLog, error) 
 // lookupIgnoringLease returns a log that this node leads according to its metadata.
 func (ll *leaderLogs) lookupIgnoringLease(t *metadata.Topic, index int32) (LeaderLog, error) {
 	if index < 0 || int(index) >= len(t.Partitions) {
-		return LeaderLog{}, staleMetadataErrorf(kerr.UnknownTopicOrPartition,
+		return LeaderLog{}, wrapErrorf(ErrStaleMetadata, kerr.UnknownTopicOrPartition,
 			"topic %q has %d partitions; there is no partition %d", t.Name, len(t.Partitions), index)
 	}
 	p, id := &t.Partitions[index], ident.TopicPartition{TopicID: t.ID, Partition: index}
@@ -80,10 +89,10 @@ func (ll *leaderLogs) lookupIgnoringLease(t *metadata.Topic, index int32) (Leade
 		return LeaderLog{}, errorf(kerr.NotLeaderForPartition, "%s-%d is being restored", t.Name, index)
 	case l == nil || l.Identity().Topic != t.Name:
 		return LeaderLog{}, ll.notOpenError(t, index)
-	case len(p.Replicas) > 1 && ll.replication.manager != nil && !ll.replication.manager.IsVerified(id, l):
+	case len(p.Replicas) > 1 && ll.replication.Manager() != nil && !ll.replication.Manager().IsVerified(id, l):
 		// A newly elected leader may lack records that other replicas have. It serves nothing until it has compared its
 		// log with theirs.
-		return LeaderLog{}, staleMetadataErrorf(kerr.NotLeaderForPartition,
+		return LeaderLog{}, wrapErrorf(ErrStaleMetadata, kerr.NotLeaderForPartition,
 			"%s is comparing its log with the other replicas", l.Name())
 	case len(p.Replicas) > 1:
 		return LeaderLog{l, t.Name, p.LeaderEpoch, true}, nil
@@ -111,16 +120,16 @@ func (ll *leaderLogs) notOpenError(t *metadata.Topic, index int32) error {
 	if err := ll.rounds.latest().failed[t.ID]; err != nil {
 		return AsError(err)
 	}
-	return staleMetadataErrorf(kerr.NotLeaderForPartition, "%s-%d is not open on this node yet", t.Name, index)
+	return wrapErrorf(ErrStaleMetadata, kerr.NotLeaderForPartition, "%s-%d is not open on this node yet", t.Name, index)
 }
 
 // checkMinISR returns an error if the ISR of a replicated partition is too small for a write with acks=all.
 func (ll *leaderLogs) checkMinISR(l LeaderLog) error {
-	if ll.replication.manager == nil {
+	if ll.replication.Manager() == nil {
 		return errorf(kerr.NotEnoughReplicas,
 			"%s has replicas on other nodes, and this node has no peer listener to reach them", l.Name())
 	}
-	return asErrorOrNil(ll.replication.manager.CheckWritable(replicaID(l.Log)))
+	return asErrorOrNil(ll.replication.Manager().CheckWritable(replicaID(l.Log)))
 }
 
 // admitInternalWrite waits for space in the WAL and checks the ISR, before a write of a coordinator or a transaction

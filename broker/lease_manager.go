@@ -33,12 +33,24 @@ type leaseManager struct {
 	keeper     atomic.Pointer[controller.LeaseKeeper] // nil until the node has registered
 }
 
+// newLeaseManager creates a manager without a controller and without a lease.
+func newLeaseManager(p *sharedParts, reg *registrar) *leaseManager {
+	return &leaseManager{
+		nodeEnv:   p.nodeEnv,
+		life:      p.life,
+		meta:      p.meta,
+		storage:   p.storage,
+		space:     p.space,
+		registrar: reg,
+	}
+}
+
 // startController creates the controller. Raft must be running.
 func (l *leaseManager) startController() {
 	if !l.isClustered() {
 		return
 	}
-	raft := l.meta.raft
+	raft := l.meta.Raft()
 	// The controller has its own proposer, so its commands do not queue after those of the broker.
 	proposer := metadata.NewProposer(newIncarnation())
 	l.controller = controller.New(controller.Options{
@@ -80,6 +92,7 @@ func (l *leaseManager) startKeeper() {
 	if l.controller == nil {
 		return
 	}
+	l.meta.markLeased()
 	l.keeper.Store(controller.NewLeaseKeeper(controller.LeaseKeeperOptions{
 		NodeID: l.nodeID, Directory: l.dir.Identity().DirectoryID, Image: l.meta.Image, Heartbeat: l.requestLease,
 		Logger: l.logger,
@@ -100,9 +113,6 @@ func (l *leaseManager) stopKeeper() {
 	}
 }
 
-// usesLease reports whether startKeeper has started a keeper.
-func (l *leaseManager) usesLease() bool { return l.keeper.Load() != nil }
-
 // holdsLease reports whether this node may lead replicated partitions, because no other node can have replaced it.
 func (l *leaseManager) holdsLease() bool {
 	k := l.keeper.Load()
@@ -114,16 +124,16 @@ func (l *leaseManager) holdsLease() bool {
 // count. A learner never campaigns and keeps naming a lost leader, so a lease that stays expired is enough.
 func (l *leaseManager) hasLostQuorum() bool {
 	k := l.keeper.Load()
-	if k == nil || k.HoldsLease() || l.life.leaving.Load() {
+	if k == nil || k.HoldsLease() || l.life.isLeaving() {
 		return false
 	}
-	return l.meta.raft.Status().Leader == 0 || k.ExpiredFor() > controller.LeaseDuration
+	return l.meta.Raft().Status().Leader == 0 || k.ExpiredFor() > controller.LeaseDuration
 }
 
 // checkDiskStall returns an error if a write to the WAL or the Raft log has stalled. The node then requests no lease,
 // because it can neither acknowledge records nor apply new metadata.
 func (l *leaseManager) checkDiskStall() error {
-	if busy := max(l.storage.wal.BusyFor(), l.meta.raft.BusyDuration()); busy > diskStallLimit {
+	if busy := max(l.storage.WAL().BusyFor(), l.meta.Raft().BusyDuration()); busy > diskStallLimit {
 		return fmt.Errorf("the disk of %s has stalled, or has no space for metadata: nothing was written for %v",
 			l.dir.Path(), busy.Round(time.Second))
 	}
@@ -135,7 +145,7 @@ func (l *leaseManager) requestLease(ctx context.Context, brokerEpoch int64) (tim
 	if err := l.checkDiskStall(); err != nil {
 		return 0, err
 	}
-	status := l.meta.raft.Status()
+	status := l.meta.Raft().Status()
 	if status.Leader == status.MemberID {
 		return l.controller.HandleHeartbeat(ctx, l.nodeID, brokerEpoch)
 	}
@@ -155,7 +165,7 @@ func (l *leaseManager) handlePeerLost(node peer.Node) {
 	}
 	// If the lost node was the Raft leader, this member need not wait for the election timeout before it votes for
 	// another.
-	l.meta.raft.ReportProcessExit(node.Member)
+	l.meta.Raft().ReportProcessExit(node.Member)
 	if l.controller != nil {
 		l.controller.ReportDisconnect(node.ID)
 	}

@@ -14,18 +14,14 @@ type lifecycle struct {
 	*nodeEnv
 
 	listeners atomic.Pointer[[]metadata.Endpoint] // nil until the first registration has succeeded
-	ready     atomic.Bool                         // set by SetListeners, cleared by Drain and fail
+	ready     atomic.Bool                         // set by markReady, cleared by Drain and fail
 	leaving   atomic.Bool                         // a controlled shutdown has begun
 
-	// draining ends with Drain, or when the node finds that it must leave its cluster. It ends the waits that could
-	// delay a shutdown.
 	draining context.Context
 	drain    context.CancelFunc
-	// alive ends when the node fails or Close begins.
 	alive    context.Context
 	endAlive context.CancelFunc
-	// quit is closed when Close begins, and ends the background goroutines.
-	quit chan struct{}
+	quit     chan struct{}
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -39,7 +35,37 @@ func newLifecycle(env *nodeEnv) *lifecycle {
 	return l
 }
 
-// Listeners returns the addresses that were given to SetListeners.
+// Quit returns a channel that is closed when the node begins to close. It ends the background goroutines.
+func (l *lifecycle) Quit() <-chan struct{} { return l.quit }
+
+// Alive returns a context that ends when the node fails or begins to close.
+func (l *lifecycle) Alive() context.Context { return l.alive }
+
+// Draining returns a context that ends with Drain or endWaits. It ends the waits that could delay a shutdown.
+func (l *lifecycle) Draining() context.Context { return l.draining }
+
+// endWaits ends the context of Draining, when the node finds that it must leave its cluster.
+func (l *lifecycle) endWaits() { l.drain() }
+
+// markRegistered records the listeners with which this process has registered as a broker.
+func (l *lifecycle) markRegistered(endpoints []metadata.Endpoint) { l.listeners.Store(&endpoints) }
+
+// forgetRegistration returns to the state before markRegistered, so that a test can act as a node that is starting.
+func (l *lifecycle) forgetRegistration() { l.listeners.Store(nil) }
+
+// markReady records that the node may serve clients.
+func (l *lifecycle) markReady() { l.ready.Store(true) }
+
+// isReady reports whether the node may serve clients.
+func (l *lifecycle) isReady() bool { return l.ready.Load() }
+
+// beginLeaving records that a controlled shutdown has begun. It returns false if one had begun before.
+func (l *lifecycle) beginLeaving() bool { return !l.leaving.Swap(true) }
+
+// isLeaving reports whether a controlled shutdown has begun.
+func (l *lifecycle) isLeaving() bool { return l.leaving.Load() }
+
+// Listeners returns the addresses that were given to markRegistered.
 func (l *lifecycle) Listeners() []metadata.Endpoint {
 	if endpoints := l.listeners.Load(); endpoints != nil {
 		return *endpoints

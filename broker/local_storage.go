@@ -44,6 +44,27 @@ type localStorage struct {
 	checkpointCount  atomic.Uint64
 }
 
+// WAL returns the WAL, or nil before open has succeeded.
+func (s *localStorage) WAL() *writer.Log { return s.wal }
+
+// Checkpointer returns the checkpointer, or nil before open has succeeded.
+func (s *localStorage) Checkpointer() *partition.Checkpointer { return s.checkpointer }
+
+// LogEnv returns what the partition logs share, or nil before open.
+func (s *localStorage) LogEnv() *partition.Env { return s.env }
+
+// Report returns what the recovery at startup has found.
+func (s *localStorage) Report() *recovery.Report { return s.report }
+
+// RecoverySeconds returns how long the recovery at startup took.
+func (s *localStorage) RecoverySeconds() float64 { return s.recoverySeconds }
+
+// CheckpointCount returns how many checkpoints this process has taken.
+func (s *localStorage) CheckpointCount() uint64 { return s.checkpointCount.Load() }
+
+// resetGrowth makes the current size of the WAL the one from which the next checkpoint becomes due.
+func (s *localStorage) resetGrowth() { s.liveAtCheckpoint.Store(s.wal.LiveBytes()) }
+
 // unflushedBytes returns how many accepted bytes are in tail memory. It is 0 before the logs are opened.
 func (s *localStorage) unflushedBytes() int64 {
 	if s.env == nil || s.env.Pool == nil {
@@ -58,13 +79,13 @@ func (s *localStorage) waitForWALSpace() error {
 	if !s.wal.Full() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(s.life.draining, walSpaceTimeout)
+	ctx, cancel := context.WithTimeout(s.life.Draining(), walSpaceTimeout)
 	defer cancel()
 	err := s.wal.WaitUntilNotFull(ctx)
 	switch {
 	case err == nil:
 		return nil
-	case s.life.draining.Err() != nil:
+	case s.life.Draining().Err() != nil:
 		return errorf(kerr.RequestTimedOut, "the node is stopping, and the WAL has reached chronik.journal.max.bytes")
 	}
 	return errorf(kerr.RequestTimedOut,
@@ -82,7 +103,7 @@ func (s *localStorage) runCheckpoints() {
 	var retryAt time.Time // zero unless the last checkpoint failed for lack of disk space or file descriptors
 	for {
 		select {
-		case <-s.life.quit:
+		case <-s.life.Quit():
 			return
 		case <-ticker.C:
 		}
@@ -94,7 +115,7 @@ func (s *localStorage) runCheckpoints() {
 		// Bulk writes bypass the WAL, so they are added to its growth.
 		growth := s.wal.LiveBytes() - s.liveAtCheckpoint.Load() + s.env.BulkWriter.BytesSinceCheckpoint()
 		interval := time.Duration(cfg.CheckpointIntervalMs()) * time.Millisecond
-		if s.space.full.Load() || s.checkpointer.HasPendingDeletes() {
+		if s.space.isLocalFull() || s.checkpointer.HasPendingDeletes() {
 			// Deleted files are removed only after a checkpoint, so do not make them wait for the whole interval.
 			interval = min(interval, lowSpaceInterval)
 		}
@@ -130,9 +151,9 @@ func (s *localStorage) runCheckpoints() {
 // checkDiskSpace measures the free space, which other processes change too. When a full disk has space again, the
 // reconciler retries the partitions that it could not create.
 func (s *localStorage) checkDiskSpace() {
-	wasFull := s.space.full.Load()
+	wasFull := s.space.isLocalFull()
 	s.space.check()
-	if wasFull && !s.space.full.Load() && s.rounds.retryNeeded.Swap(false) {
+	if wasFull && !s.space.isLocalFull() && s.rounds.takeRetry() {
 		s.meta.wakeReconciler()
 	}
 }
@@ -142,7 +163,7 @@ func (s *localStorage) checkpoint() error {
 	if err := s.checkpointer.Run(); err != nil {
 		return err
 	}
-	s.liveAtCheckpoint.Store(s.wal.LiveBytes())
+	s.resetGrowth()
 	s.checkpointCount.Add(1)
 	return nil
 }

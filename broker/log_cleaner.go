@@ -16,10 +16,28 @@ type logCleaner struct {
 	life    *lifecycle
 	meta    *metaClient
 	logs    *logTable
+	rounds  *reconcileRounds
+	space   *diskSpace
 	storage *localStorage
 	clock   *clockMonitor
 	txns    *txnRouter
 	events  *cleanerEvents
+}
+
+// newLogCleaner creates the cleaner of a node.
+func newLogCleaner(p *sharedParts, clock *clockMonitor, txns *txnRouter) *logCleaner {
+	return &logCleaner{
+		nodeEnv: p.nodeEnv,
+		life:    p.life,
+		meta:    p.meta,
+		logs:    p.logs,
+		rounds:  p.rounds,
+		space:   p.space,
+		storage: p.storage,
+		clock:   clock,
+		txns:    txns,
+		events:  newCleanerEvents(p.logger),
+	}
 }
 
 // runRetention calls retentionRound every log.retention.check.interval.ms, until the node closes.
@@ -35,14 +53,14 @@ func (c *logCleaner) retentionRound(nowMs int64) {
 	// The caller has already read nowMs, so this check also detects a clock jump since then. Retention by size does not
 	// depend on the clock, and runs in either case.
 	byTime := c.clock.checkTrusted()
-	if c.meta.rounds.retryNeeded.Swap(false) {
+	if c.rounds.takeRetry() {
 		ctx, cancel := context.WithTimeout(context.Background(), reconcileTimeout)
 		if err := c.meta.retryReconcile(ctx); err != nil {
 			c.logger.Warn("the partitions do not match the metadata yet; retrying", "error", err)
 		}
 		cancel()
 	}
-	image, lowOnSpace := c.meta.Image(), c.storage.space.isLow()
+	image, lowOnSpace := c.meta.Image(), c.space.isLow()
 	for _, l := range c.logs.openLogs() {
 		if c.meta.isHidden(l.Identity().ID) {
 			continue
@@ -77,7 +95,7 @@ func (c *logCleaner) runCompaction() {
 // previous round.
 func (c *logCleaner) compactionRound(nowMs int64, previous map[*partition.Log]string) map[*partition.Log]string {
 	failures := map[*partition.Log]string{}
-	throttle := compactionThrottle{config: c.meta.Config, ctx: c.life.draining}
+	throttle := compactionThrottle{config: c.meta.Config, ctx: c.life.Draining()}
 	logs := slices.Clone(c.logs.openLogs())
 	logs = slices.DeleteFunc(logs, func(l *partition.Log) bool {
 		return !l.Config().Compact || c.meta.isHidden(l.Identity().ID)
@@ -90,7 +108,7 @@ func (c *logCleaner) compactionRound(nowMs int64, previous map[*partition.Log]st
 			Done: func(r partition.CompactResult) { c.events.recordCompaction(l, r, time.Since(began)) },
 		})
 		// A shutdown interrupts compaction through the throttle, which is not a failure of the log.
-		if c.life.draining.Err() != nil {
+		if c.life.Draining().Err() != nil {
 			return previous
 		}
 		if err == nil || errors.Is(err, partition.ErrOffline) || errors.Is(err, partition.ErrDeleted) {

@@ -52,13 +52,28 @@ func (e *cleanerEvents) countCompactionFailure() {
 	e.failures++
 }
 
-// addCounts fills in the counts of retention and compaction.
-func (e *cleanerEvents) addCounts(to *EventCounts) {
+// CleanerCounts counts what retention and compaction have done.
+type CleanerCounts struct {
+	RetentionOffsets map[string]uint64 // deleted offsets, by setting
+	RetentionBytes   map[string]uint64 // deleted bytes, by setting
+
+	Compactions        uint64
+	CompactionFailures uint64
+	CompactedBytes     uint64 // removed by compaction
+}
+
+// counts returns the counts since startup.
+func (c *logCleaner) counts() CleanerCounts {
+	e := c.events
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	to.RetentionOffsets, to.RetentionBytes = map[string]uint64{}, map[string]uint64{}
-	for _, setting := range []string{partition.RetentionMs, partition.RetentionBytes} {
-		to.RetentionOffsets[setting], to.RetentionBytes[setting] = e.offsets[setting], e.bytes[setting]
+	counts := CleanerCounts{
+		RetentionOffsets: map[string]uint64{}, RetentionBytes: map[string]uint64{},
+		Compactions: e.runs, CompactionFailures: e.failures, CompactedBytes: e.compacted,
 	}
-	to.Compactions, to.CompactionFailures, to.CompactedBytes = e.runs, e.failures, e.compacted
+	for _, setting := range []string{partition.RetentionMs, partition.RetentionBytes} {
+		counts.RetentionOffsets[setting] = e.offsets[setting]
+		counts.RetentionBytes[setting] = e.bytes[setting]
+	}
+	return counts
 }

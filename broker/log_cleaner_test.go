@@ -34,9 +34,9 @@ func TestMaxCompactionLag(t *testing.T) {
 	}
 	round := func(at int64, wantCheckpoints uint64, want ...int64) {
 		t.Helper()
-		before := b.storage.checkpointCount.Load()
+		before := b.storage.CheckpointCount()
 		b.cleaner.compactionRound(began+at, nil)
-		checkpoints := b.storage.checkpointCount.Load() - before
+		checkpoints := b.storage.CheckpointCount() - before
 		got, err := b.readOffsets("table")
 		if err != nil || !slices.Equal(got, want) || checkpoints != wantCheckpoints {
 			t.Fatalf("after %d ms: offsets %v (%v) and %d checkpoints, want %v and %d", at, got, err, checkpoints, want,

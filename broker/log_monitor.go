@@ -44,6 +44,22 @@ type logMonitor struct {
 	lookups map[oldestTxn]*txnLookup // used only by run
 }
 
+// newLogMonitor creates the monitor of a node.
+func newLogMonitor(
+	p *sharedParts, leaders *leaderLogs, clock *clockMonitor, txns *txnRouter,
+) *logMonitor {
+	return &logMonitor{
+		nodeEnv:   p.nodeEnv,
+		life:      p.life,
+		meta:      p.meta,
+		logs:      p.logs,
+		leaders:   leaders,
+		clock:     clock,
+		txns:      txns,
+		refreshes: make(chan chan struct{}),
+	}
+}
+
 // oldestTxn identifies the open transaction that holds back the last stable offset of a log.
 type oldestTxn struct {
 	log        *partition.Log
@@ -75,7 +91,7 @@ func (m *logMonitor) run() {
 	lastRetentionScan := time.Now()
 	for {
 		select {
-		case <-m.life.quit:
+		case <-m.life.Quit():
 			return
 		case done := <-m.refreshes:
 			m.scanTransactions(true)
@@ -95,7 +111,7 @@ func (m *logMonitor) refresh(ctx context.Context) {
 	done := make(chan struct{})
 	select {
 	case m.refreshes <- done:
-	case <-m.life.quit:
+	case <-m.life.Quit():
 		return
 	case <-ctx.Done():
 		return
@@ -202,7 +218,7 @@ func (m *logMonitor) scanRetention() {
 	}
 	var blocked []*partition.Log
 	for _, l := range m.logs.openLogs() {
-		if m.life.draining.Err() != nil {
+		if m.life.Draining().Err() != nil {
 			return
 		}
 		if c, isBlocked := m.describeBlockedRetention(l); isBlocked && !m.meta.isHidden(l.Identity().ID) {

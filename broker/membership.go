@@ -39,6 +39,18 @@ type membership struct {
 	lease *leaseManager
 }
 
+// newMembership creates the part that manages the membership of this node and of the others.
+func newMembership(p *sharedParts, dirGuard *directoryGuard, lease *leaseManager) *membership {
+	return &membership{
+		nodeEnv: p.nodeEnv,
+		life:    p.life,
+		meta:    p.meta,
+		space:   p.space,
+		guard:   dirGuard,
+		lease:   lease,
+	}
+}
+
 // run adjusts the quorum and the replicas of the internal topics to the registered brokers, and removes the throttles
 // of finished reassignments, while this node is the active controller. It returns when the node closes.
 func (m *membership) run() {
@@ -52,11 +64,11 @@ func (m *membership) run() {
 	var throttlesChecked *metadata.Image
 	for {
 		select {
-		case <-m.life.quit:
+		case <-m.life.Quit():
 			return
 		case <-ticker.C:
 		}
-		status, image, cfg := m.meta.raft.Status(), m.meta.Image(), m.meta.Config()
+		status, image, cfg := m.meta.Raft().Status(), m.meta.Image(), m.meta.Config()
 		// Every node tracks the internal topics, so that the next active controller knows their history.
 		due := map[string]int{} // the replication factor that each topic must reach
 		if factor := int(cfg.OffsetsTopicReplicationFactor()); offsets.update(image, factor) {
@@ -71,7 +83,7 @@ func (m *membership) run() {
 			clear(silent)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(m.life.draining, joinTimeout)
+		ctx, cancel := context.WithTimeout(m.life.Draining(), joinTimeout)
 		err := m.updateQuorum(ctx, status, silent)
 		for topic, factor := range due {
 			err = errors.Join(err, m.growInternalTopic(ctx, image, topic, factor))
@@ -105,25 +117,25 @@ func (m *membership) disconnectRemovedMembers(seen map[uint64]bool, image *metad
 }
 
 // removalReason returns why another node is no longer a member of the cluster, or "" if it is or may be one.
-func (m *membership) removalReason(node peer.Node) string {
+func (m *membership) removalReason(other peer.Node) string {
 	if len(m.static.Peers()) == 0 { // a single node has no members, whatever a caller claims to be
 		return m.singleNodeReason()
 	}
 	// A node that has applied nothing is joining, and is not expected in the quorum yet. Before Raft has started, this
 	// node has no configuration to check against.
-	if node.Applied == 0 || !m.meta.isRaftStarted() {
+	if other.Applied == 0 || !m.meta.isRaftStarted() {
 		return ""
 	}
 	// A node that has applied more of the Raft log than this one may have been added in those entries.
-	if status := m.meta.raft.Status(); node.Applied > status.Applied || isQuorumMember(status.ConfState, node.Member) {
+	if status := m.meta.Raft().Status(); other.Applied > status.Applied || isQuorumMember(status.ConfState, other.Member) {
 		return ""
 	}
-	return fmt.Sprintf("%s was removed from cluster %s; after a restart it joins as a new member", node, m.ClusterID())
+	return fmt.Sprintf("%s was removed from cluster %s; after a restart it joins as a new member", other, m.ClusterID())
 }
 
 // updateQuorum proposes the next change of the quorum, if one is due.
 func (m *membership) updateQuorum(ctx context.Context, status consensus.Status, silent silentLearners) error {
-	raft := m.meta.raft
+	raft := m.meta.Raft()
 	if brokerOfMember(m.meta.Image(), status.MemberID) == nil {
 		// This node was unregistered. It hands over the leadership, and its successor removes it from the quorum.
 		if next := m.pickSuccessor(status.ConfState.GetVoters()); next != 0 {
@@ -165,7 +177,7 @@ func (m *membership) updateQuorum(ctx context.Context, status consensus.Status, 
 // changeMember commits a change of one member.
 func (m *membership) changeMember(ctx context.Context, kind raftpb.ConfChangeType, member uint64) error {
 	change := &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{confChange(kind, member)}}
-	return m.meta.raft.Reconfigure(ctx, change)
+	return m.meta.Raft().Reconfigure(ctx, change)
 }
 
 func confChange(kind raftpb.ConfChangeType, member uint64) *raftpb.ConfChangeSingle {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -25,13 +24,6 @@ import (
 type joinTarget struct {
 	id      string // the cluster ID
 	address string // of the peer
-}
-
-// identityResponse is the identity that a peer has reported, or the error of the query.
-type identityResponse struct {
-	address string
-	peer.Identity
-	err error
 }
 
 // discoverCluster decides whether a node with an empty directory joins a cluster, which it returns, or bootstraps one.
@@ -66,22 +58,6 @@ func (m *membership) discoverCluster(ctx context.Context) (*joinTarget, error) {
 		case <-time.After(joinRetryInterval):
 		}
 	}
-}
-
-// queryIdentities queries the identity at each address, concurrently.
-func queryIdentities(ctx context.Context, addresses []string, tls *peer.TLS) []identityResponse {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	responses := make([]identityResponse, len(addresses))
-	var wg sync.WaitGroup
-	for i, address := range addresses {
-		wg.Go(func() {
-			id, err := peer.Identify(ctx, address, tls)
-			responses[i] = identityResponse{address, id, err}
-		})
-	}
-	wg.Wait()
-	return responses
 }
 
 // decideBootstrap returns the cluster that an empty node joins, or why it waits. If it returns neither, the node
@@ -159,11 +135,11 @@ func (m *membership) bootstrap(ctx context.Context) error {
 	}
 	// The cluster ID comes last, because other nodes are admitted as soon as the metadata has one.
 	for _, command := range append(commands, &metapb.InitCluster{ClusterId: m.ClusterID()}) {
-		data, err := m.meta.proposer.Encode(time.Now().UnixMilli(), command)
+		data, err := m.meta.encode(time.Now().UnixMilli(), command)
 		if err != nil {
 			return err
 		}
-		if r, err := m.meta.raft.Propose(ctx, data); err != nil || r.Err != nil {
+		if r, err := m.meta.Raft().Propose(ctx, data); err != nil || r.Err != nil {
 			return errors.Join(err, r.Err)
 		}
 	}

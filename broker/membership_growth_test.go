@@ -5,51 +5,7 @@ import (
 	"testing"
 
 	"chronik.dev/chronik/broker/cluster/peer"
-	"chronik.dev/chronik/broker/metadata"
-	"chronik.dev/chronik/broker/metadata/metapb"
 )
-
-// TestGrowth follows __consumer_offsets through the life of a cluster. It gets its replicas when there are enough
-// nodes. Replicas that an operator has removed return only after another node has joined.
-func TestGrowth(t *testing.T) {
-	g := topicGrowth{topic: metadata.OffsetsTopic}
-	for _, step := range []struct {
-		what     string
-		nodes    []int32
-		replicas []int32 // nil: no such topic
-		target   []int32
-		due      bool
-	}{
-		{"alone", []int32{1}, nil, nil, false},
-		{"topic created", []int32{1}, []int32{1}, nil, false},
-		{"two nodes", []int32{1, 2}, []int32{1}, nil, false},
-		{"three", []int32{1, 2, 3}, []int32{1}, nil, true},
-		{"being reassigned", []int32{1, 2, 3}, []int32{1, 2, 3}, []int32{1, 2, 3}, true},
-		{"reassignment canceled", []int32{1, 2, 3}, []int32{1}, nil, true},
-		{"complete", []int32{1, 2, 3}, []int32{1, 2, 3}, nil, false},
-		{"being drained", []int32{1, 2, 3}, []int32{1, 2, 3}, []int32{2, 3}, false},
-		{"drained", []int32{1, 2, 3}, []int32{2, 3}, nil, false},
-		{"removed", []int32{2, 3}, []int32{2, 3}, nil, false},
-		{"replaced", []int32{2, 3, 4}, []int32{2, 3}, nil, true},
-	} {
-		image := &metadata.Image{
-			Format: metapb.ReplicaFormat, Brokers: map[int32]*metadata.Broker{}, Topics: map[string]*metadata.Topic{},
-		}
-		for _, id := range step.nodes {
-			image.Brokers[id] = &metadata.Broker{NodeID: id}
-		}
-		if step.replicas != nil {
-			image.Topics[metadata.OffsetsTopic] = &metadata.Topic{
-				Name: metadata.OffsetsTopic, Partitions: []metadata.Partition{
-					{Replicas: step.replicas, Target: step.target},
-				},
-			}
-		}
-		if got := g.update(image, 3); got != step.due {
-			t.Errorf("%s: due %v, want %v", step.what, got, step.due)
-		}
-	}
-}
 
 // Of two nodes, only the first votes. When it loses its disk, the other node explains why it cannot rejoin and what the
 // operator can do.
@@ -57,8 +13,8 @@ func TestLostVote(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2)
 	m.await("one voter", func() bool {
-		c := m.nodes[2].Raft().ConfState
-		return len(c.GetVoters()) == 1 && len(c.GetVotersOutgoing()) == 0 && m.nodes[2].Raft().Leader != 0
+		c := m.nodes[2].RaftStatus().ConfState
+		return len(c.GetVoters()) == 1 && len(c.GetVotersOutgoing()) == 0 && m.nodes[2].RaftStatus().Leader != 0
 	})
 	id := m.nodes[1].Identity()
 	m.powerOff(1)
@@ -66,7 +22,7 @@ func TestLostVote(t *testing.T) {
 		// A learner has no election timeout. If a delayed heartbeat arrives after the transport has reported the
 		// leader's exit, only another report makes the learner forget that leader.
 		m.nodes[2].raft.ReportProcessExit(id.MemberID)
-		return m.nodes[2].Raft().Leader == 0
+		return m.nodes[2].RaftStatus().Leader == 0
 	})
 	for _, c := range []struct {
 		from peer.Node

@@ -103,9 +103,9 @@ func (m *membership) join(ctx context.Context, target joinTarget) error {
 			}
 		}
 		waitCtx, cancel := context.WithTimeout(ctx, wait)
-		_ = m.meta.state.awaitIndex(waitCtx, 1) // after a timeout the request is repeated
+		_ = m.meta.awaitApplied(waitCtx, 1) // after a timeout the request is repeated
 		cancel()
-		if err := errors.Join(context.Cause(ctx), m.meta.raft.Err(), m.life.Err()); err != nil {
+		if err := errors.Join(context.Cause(ctx), m.meta.Raft().Err(), m.life.Err()); err != nil {
 			return fmt.Errorf("join cluster %s: %w", target.id, err)
 		}
 	}
@@ -140,7 +140,7 @@ func (m *membership) awaitPromotion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, promotionTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		c := m.meta.raft.Status().ConfState
+		c := m.meta.Raft().Status().ConfState
 		if slices.Contains(c.GetVoters(), m.dir.Identity().MemberID) && len(c.GetVotersOutgoing()) == 0 {
 			return
 		}
@@ -154,7 +154,7 @@ func (m *membership) handleJoin(ctx context.Context, from peer.Node) (*peerpb.Jo
 	reject := func(format string, args ...any) (*peerpb.JoinResponse, error) {
 		return &peerpb.JoinResponse{ClusterId: m.ClusterID(), Refusal: fmt.Sprintf(format, args...)}, nil
 	}
-	status, image := m.meta.raft.Status(), m.meta.Image()
+	status, image := m.meta.Raft().Status(), m.meta.Image()
 	voters := status.ConfState.GetVoters()
 	if m.guard.suspension() != nil || image.ClusterID == "" {
 		return reject("node %d has no usable metadata either, and waits for the other nodes; "+
@@ -217,9 +217,9 @@ func (m *membership) handleJoin(ctx context.Context, from peer.Node) (*peerpb.Jo
 }
 
 // wasVoter reports whether a joining node is still listed as a voter under an earlier member ID.
-func wasVoter(image *metadata.Image, voters []uint64, node peer.Node) bool {
+func wasVoter(image *metadata.Image, voters []uint64, joining peer.Node) bool {
 	return slices.ContainsFunc(voters, func(member uint64) bool {
 		r := brokerOfMember(image, member)
-		return r != nil && r.NodeID == node.ID && r.Member != node.Member
+		return r != nil && r.NodeID == joining.ID && r.Member != joining.Member
 	})
 }

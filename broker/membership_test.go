@@ -12,7 +12,9 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/consensus"
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metadata/metapb"
 )
 
 // An empty node bootstraps only if all its peers are empty too and none has a lower ID. It joins the cluster that one
@@ -139,6 +141,164 @@ func TestGrown(t *testing.T) {
 	} {
 		if got := extendReplicas(c.have, c.wanted); !slices.Equal(got, c.want) {
 			t.Errorf("%v, wanted on %v: %v, not %v", c.have, c.wanted, got, c.want)
+		}
+	}
+}
+
+// A drained node stops voting, but only if the other nodes can do without its vote.
+func TestDrainedVoters(t *testing.T) {
+	type ids = []uint64
+	for _, c := range []struct {
+		name                      string
+		voters, learners          ids // the first voter leads
+		cordoned, fenced, lagging ids
+		withReplica               int32
+		want                      string
+	}{
+		{name: "five to three", voters: ids{1, 2, 3, 4, 5}, cordoned: ids{4, 5}, want: "l4 l5"},
+		{name: "three to one", voters: ids{1, 2, 3}, cordoned: ids{2, 3}, want: "l2 l3"},
+		{name: "four to three", voters: ids{1, 2, 3}, learners: ids{4}, cordoned: ids{2}, want: "v4 l2"},
+		{name: "no promotion", voters: ids{1}, learners: ids{2, 3}, cordoned: ids{2, 3}},
+		{name: "nor in a failure", voters: ids{1, 2, 3}, learners: ids{4, 5}, cordoned: ids{4, 5}, fenced: ids{2}},
+		{name: "still draining", voters: ids{1, 2, 3}, cordoned: ids{2, 3}, withReplica: 2},
+		{name: "all cordoned", voters: ids{1, 2, 3}, cordoned: ids{1, 2, 3}},
+		{name: "another voter is down", voters: ids{1, 2, 3, 4, 5}, cordoned: ids{4, 5}, fenced: ids{2}},
+		{name: "another voter lags", voters: ids{1, 2, 3, 4, 5}, cordoned: ids{4, 5}, lagging: ids{2}},
+		{name: "the replacement lags", voters: ids{1, 2, 3}, learners: ids{4}, cordoned: ids{2}, lagging: ids{4}},
+		{name: "third vote", voters: ids{1, 2, 3}, cordoned: ids{3}},
+		{name: "third vote leads", voters: ids{3, 1, 2}, cordoned: ids{3}},
+		{name: "third vote stops", voters: ids{1, 2, 3}, cordoned: ids{3}, fenced: ids{3}, want: "l2 l3"},
+		{name: "third vote returns", voters: ids{1}, learners: ids{2, 3}, cordoned: ids{3}, want: "v2 v3"},
+		{name: "the leader hands over first", voters: ids{3, 1, 2}, cordoned: ids{2, 3}},
+		{name: "the leader needs a successor", voters: ids{2}, learners: ids{1}, cordoned: ids{2}, want: "v1"},
+	} {
+		image := &metadata.Image{
+			Brokers: map[int32]*metadata.Broker{}, BrokerConfigs: map[int32]map[string]string{},
+			Topics: map[string]*metadata.Topic{
+				"t": {Partitions: []metadata.Partition{{Replicas: []int32{c.withReplica}}}},
+			},
+		}
+		caughtUp := map[uint64]bool{}
+		for _, m := range slices.Concat(c.voters, c.learners) {
+			node := int32(m)
+			image.Brokers[node] = &metadata.Broker{NodeID: node, Member: m, Fenced: slices.Contains(c.fenced, m)}
+			caughtUp[m] = !slices.Contains(c.lagging, m)
+		}
+		for _, m := range c.cordoned {
+			image.BrokerConfigs[int32(m)] = map[string]string{metadata.CordonKey: "*"}
+		}
+		conf, leader := &raftpb.ConfState{Voters: c.voters, Learners: c.learners}, c.voters[0]
+		change := planVoters(image, conf, leader, caughtUp, planRetirement(image, conf, leader, caughtUp))
+		if got := raftpb.ConfChangesToString(change.GetChanges()); got != c.want {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// TestGrowth follows __consumer_offsets through the life of a cluster. It gets its replicas when there are enough
+// nodes. Replicas that an operator has removed return only after another node has joined.
+func TestGrowth(t *testing.T) {
+	g := topicGrowth{topic: metadata.OffsetsTopic}
+	for _, step := range []struct {
+		what     string
+		nodes    []int32
+		replicas []int32 // nil: no such topic
+		target   []int32
+		due      bool
+	}{
+		{"alone", []int32{1}, nil, nil, false},
+		{"topic created", []int32{1}, []int32{1}, nil, false},
+		{"two nodes", []int32{1, 2}, []int32{1}, nil, false},
+		{"three", []int32{1, 2, 3}, []int32{1}, nil, true},
+		{"being reassigned", []int32{1, 2, 3}, []int32{1, 2, 3}, []int32{1, 2, 3}, true},
+		{"reassignment canceled", []int32{1, 2, 3}, []int32{1}, nil, true},
+		{"complete", []int32{1, 2, 3}, []int32{1, 2, 3}, nil, false},
+		{"being drained", []int32{1, 2, 3}, []int32{1, 2, 3}, []int32{2, 3}, false},
+		{"drained", []int32{1, 2, 3}, []int32{2, 3}, nil, false},
+		{"removed", []int32{2, 3}, []int32{2, 3}, nil, false},
+		{"replaced", []int32{2, 3, 4}, []int32{2, 3}, nil, true},
+	} {
+		image := &metadata.Image{
+			Format: metapb.ReplicaFormat, Brokers: map[int32]*metadata.Broker{}, Topics: map[string]*metadata.Topic{},
+		}
+		for _, id := range step.nodes {
+			image.Brokers[id] = &metadata.Broker{NodeID: id}
+		}
+		if step.replicas != nil {
+			image.Topics[metadata.OffsetsTopic] = &metadata.Topic{
+				Name: metadata.OffsetsTopic, Partitions: []metadata.Partition{
+					{Replicas: step.replicas, Target: step.target},
+				},
+			}
+		}
+		if got := g.update(image, 3); got != step.due {
+			t.Errorf("%s: due %v, want %v", step.what, got, step.due)
+		}
+	}
+}
+
+// TestPlanThrottleRemoval checks that only throttles that ask for it are removed, and the rates with the last of them.
+func TestPlanThrottleRemoval(t *testing.T) {
+	topic := func(name, autoRemove string, target ...int32) *metadata.Topic {
+		return &metadata.Topic{Name: name, Partitions: []metadata.Partition{{}, {Target: target}},
+			Configs: map[string]string{config.LeaderThrottledReplicas: "0:1", config.ThrottleAutoRemove: autoRemove}}
+	}
+	rate := map[string]string{config.LeaderThrottledRate: "5"}
+	for name, c := range map[string]struct {
+		topics   []*metadata.Topic
+		commands int
+		removed  string
+	}{
+		"finished":              {[]*metadata.Topic{topic("a", "true")}, 2, "[a]"},
+		"moving":                {[]*metadata.Topic{topic("a", "true", 2)}, 0, "[]"},
+		"set by another tool":   {[]*metadata.Topic{topic("a", "")}, 0, "[]"},
+		"another one is moving": {[]*metadata.Topic{topic("a", "true"), topic("b", "true", 2)}, 1, "[a]"},
+		"another one stays":     {[]*metadata.Topic{topic("a", "true"), topic("b", "false")}, 1, "[a]"},
+	} {
+		image := &metadata.Image{
+			Topics:        map[string]*metadata.Topic{},
+			BrokerConfigs: map[int32]map[string]string{metadata.DefaultBroker: rate, 1: rate, 2: {"other": "1"}},
+		}
+		for _, t := range c.topics {
+			image.Topics[t.Name] = t
+		}
+		if commands, removed := planThrottleRemoval(image); len(commands) != c.commands ||
+			fmt.Sprint(removed) != c.removed {
+			t.Errorf("%s: %v for the topics %v", name, commands, removed)
+		}
+	}
+}
+
+// An empty node bootstraps no cluster on responses from an address that several nodes may share.
+func TestSharedAddress(t *testing.T) {
+	t.Parallel()
+	response := func(id int32, address, digest string) identityResponse {
+		identity := peer.Identity{NodeID: id, DirectoryID: [16]byte{byte(id)}, PeersDigest: digest}
+		return identityResponse{address: address, Identity: identity}
+	}
+	me := response(1, "n1", "same")
+	for name, c := range map[string]struct {
+		first, second []identityResponse // nil second: as first
+		want          string
+	}{
+		"no peers":             {},
+		"one list for all":     {first: []identityResponse{me, response(2, "n2", "same")}},
+		"a list of the others": {first: []identityResponse{response(2, "n2", "other"), response(3, "n3", "")}},
+		"its own address":      {first: []identityResponse{me}},
+		"only itself":          {first: []identityResponse{response(1, "service", "same")}, want: "only this node"},
+		"only another node":    {first: []identityResponse{response(2, "service", "same")}, want: "does not find itself"},
+		"alternating nodes": {
+			first:  []identityResponse{me, response(2, "service", "same")},
+			second: []identityResponse{me, response(3, "service", "same")},
+			want:   "changes",
+		},
+	} {
+		if c.second == nil {
+			c.second = c.first
+		}
+		got := detectSharedAddress(me.Identity, "n1", c.first, c.second)
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -19,9 +19,9 @@ import (
 func (m *membership) ControlledShutdown(ctx context.Context) bool {
 	image := m.meta.Image()
 	self := image.Brokers[m.nodeID]
-	// Setting leaving lets only one call proceed, and keeps the membership loop and the resyncer from undoing the
+	// beginLeaving lets only one call proceed, and keeps the membership loop and the resyncer from undoing the
 	// handover.
-	if !m.life.ready.Load() || m.life.leaving.Swap(true) || self == nil || self.Fenced || image.LiveBrokers() < 2 {
+	if !m.life.isReady() || !m.life.beginLeaving() || self == nil || self.Fenced || image.LiveBrokers() < 2 {
 		return false
 	}
 	// The keeper stops before the node is fenced, because it would otherwise register the node again.
@@ -42,7 +42,7 @@ func (m *membership) ControlledShutdown(ctx context.Context) bool {
 // resignController makes another node the active controller. If no other voter is live, it first promotes a learner. If
 // this node was the only voter, it returns when the new controller no longer needs its vote.
 func (m *membership) resignController(ctx context.Context) error {
-	raft := m.meta.raft
+	raft := m.meta.Raft()
 	status := raft.Status()
 	if status.Leader != status.MemberID {
 		if len(status.ConfState.GetVoters()) == 2 { // a drained sole voter has just handed over
@@ -84,7 +84,7 @@ func (m *membership) resignController(ctx context.Context) error {
 // voters odd by demoting it, and needs its vote to commit that change.
 func (m *membership) awaitDemotion(ctx context.Context) error {
 	for {
-		conf := m.meta.raft.Status().ConfState
+		conf := m.meta.Raft().Status().ConfState
 		if !slices.Contains(slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing()), m.dir.Identity().MemberID) {
 			return nil
 		}
@@ -108,7 +108,7 @@ func (m *membership) pickSuccessor(members []uint64) uint64 {
 // resignIfDiskUnusable makes another voter the active controller while this node's disk is full or has stalled. The
 // cluster can commit no metadata while its leader cannot write the Raft log.
 func (m *membership) resignIfDiskUnusable(ctx context.Context) {
-	status := m.meta.raft.Status()
+	status := m.meta.Raft().Status()
 	if status.Leader != status.MemberID || (!m.space.isFull(m.nodeID) && m.lease.checkDiskStall() == nil) {
 		return
 	}
@@ -123,7 +123,7 @@ func (m *membership) resignIfDiskUnusable(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()
-	if err := m.meta.raft.TransferLeadership(ctx, next); err != nil {
+	if err := m.meta.Raft().TransferLeadership(ctx, next); err != nil {
 		m.logger.Warn("the disk is full or has stalled, and no other node is the active controller yet; retrying",
 			"error", err)
 	}
@@ -131,21 +131,21 @@ func (m *membership) resignIfDiskUnusable(ctx context.Context) {
 
 // TransferLeadership makes another node the active controller in place of this one. If that node is a learner, it
 // replaces one of the voters.
-func (m *membership) TransferLeadership(ctx context.Context, node int32) error {
-	raft := m.meta.raft
-	status, target := raft.Status(), m.meta.Image().Brokers[node]
+func (m *membership) TransferLeadership(ctx context.Context, nodeID int32) error {
+	raft := m.meta.Raft()
+	status, target := raft.Status(), m.meta.Image().Brokers[nodeID]
 	switch {
 	case status.Leader != status.MemberID:
 		return errorf(kerr.NotController, "node %d is not the active controller", m.nodeID)
 	case target == nil:
-		return errorf(kerr.InvalidReplicaAssignment, "there is no node %d", node)
+		return errorf(kerr.InvalidReplicaAssignment, "there is no node %d", nodeID)
 	case target.Fenced:
-		return errorf(kerr.EligibleLeadersNotAvailable, "node %d is down; start it first", node)
+		return errorf(kerr.EligibleLeadersNotAvailable, "node %d is down; start it first", nodeID)
 	case target.Member == status.MemberID:
 		return nil
 	case slices.Contains(planRetirement(m.meta.Image(), status.ConfState, target.Member, nil).members, target.Member):
 		return errorf(kerr.EligibleLeadersNotAvailable, "node %d is drained and must not vote; to use it again: "+
-			"chronik config unset broker %[1]d %s", node, metadata.CordonKey)
+			"chronik config unset broker %[1]d %s", nodeID, metadata.CordonKey)
 	}
 	// Raft transfers the leadership only to a voter. A learner is promoted first, and only if it has caught up, because
 	// a lagging voter delays commits.
@@ -155,7 +155,7 @@ func (m *membership) TransferLeadership(ctx context.Context, node int32) error {
 			return AsError(err)
 		}
 		if !caughtUpMembers(members, status.Commit)[target.Member] {
-			return errorf(kerr.EligibleLeadersNotAvailable, "node %d does not have all metadata yet; try again", node)
+			return errorf(kerr.EligibleLeadersNotAvailable, "node %d does not have all metadata yet; try again", nodeID)
 		}
 		changes := []*raftpb.ConfChangeSingle{confChange(raftpb.ConfChangeAddNode, target.Member)}
 		// Another voter is demoted, so that their number stays odd.
@@ -166,6 +166,6 @@ func (m *membership) TransferLeadership(ctx context.Context, node int32) error {
 			return AsError(err)
 		}
 	}
-	m.logger.Info("transferring the leadership of the controller quorum", "node", node)
+	m.logger.Info("transferring the leadership of the controller quorum", "node", nodeID)
 	return asErrorOrNil(raft.TransferLeadership(ctx, target.Member))
 }

@@ -30,18 +30,18 @@ const (
 // linearizable reads.
 type metaClient struct {
 	*nodeEnv
-	life   *lifecycle
-	rounds *reconcileRounds
-	// usesLease reports whether the node has begun to keep a lease, which it does only in a cluster.
-	usesLease func() bool
+	life     *lifecycle
+	rounds   *reconcileRounds
+	events   *partitionEvents
+	hasLease atomic.Bool // the node has begun to keep a lease, which it does only in a cluster
 
 	state stateMachine
 	cfg   atomic.Pointer[config.Config] // see Config
 
-	// raft is set once, by Open, which then closes raftStarted. Code that can run earlier checks isRaftStarted.
+	// setRaft sets raft once, and markRaftStarted closes raftStarted. Code that can run earlier checks isRaftStarted.
 	raft        *consensus.Node
 	raftStarted chan struct{}
-	recovered   recoveredRaft // set by Open
+	recovered   recoveredRaft // set by markRaftStarted
 
 	proposing chan struct{} // a semaphore that holds a value while a batch of commands is in flight
 	proposer  *metadata.Proposer
@@ -51,10 +51,32 @@ func newMetaClient(env *nodeEnv, life *lifecycle, rounds *reconcileRounds) *meta
 	m := &metaClient{
 		nodeEnv: env, life: life, rounds: rounds, state: newStateMachine(), raftStarted: make(chan struct{}),
 		proposing: make(chan struct{}, 1), proposer: metadata.NewProposer(env.process),
+		events: newPartitionEvents(env),
 	}
 	m.cfg.Store(env.static)
 	return m
 }
+
+// stateMachine returns what Raft applies the committed commands to.
+func (m *metaClient) stateMachine() consensus.StateMachine { return observedState{m.state, m.events} }
+
+// setRaft connects the client to the Raft node that was started with stateMachine. It is called once.
+func (m *metaClient) setRaft(raft *consensus.Node) { m.raft = raft }
+
+// markRaftStarted lets other goroutines use the Raft node, and records the state in which it was found.
+func (m *metaClient) markRaftStarted(bootstrapped bool) {
+	close(m.raftStarted)
+	m.recordRecoveredState(bootstrapped)
+}
+
+// Raft returns the Raft node, or nil before setRaft.
+func (m *metaClient) Raft() *consensus.Node { return m.raft }
+
+// recoveredIndex returns the last index of the Raft log at startup.
+func (m *metaClient) recoveredIndex() uint64 { return m.recovered.LastIndex }
+
+// markLeased records that the node begins to keep a lease. From then on other nodes may commit metadata.
+func (m *metaClient) markLeased() { m.hasLease.Store(true) }
 
 // Image returns the metadata as of the last applied command. An image is immutable.
 func (m *metaClient) Image() *metadata.Image { return m.state.Image() }
@@ -106,7 +128,7 @@ func (m *metaClient) FindCoordinator(topic, key string) (partition, leader int32
 	return index, t.Partitions[index].Leader
 }
 
-// isRaftStarted reports whether the field raft may be used.
+// isRaftStarted reports whether the result of Raft may be used.
 func (m *metaClient) isRaftStarted() bool {
 	select {
 	case <-m.raftStarted:
@@ -146,6 +168,17 @@ func (m *metaClient) recoveryEpoch() uint32 {
 
 // wakeReconciler requests a round of the reconciler although the metadata has not changed.
 func (m *metaClient) wakeReconciler() { m.state.notify() }
+
+// changes returns a channel that holds a value while the reconciler has work.
+func (m *metaClient) changes() <-chan struct{} { return m.state.changed }
+
+// indexToReconcile returns the index of the last entry that has woken the reconciler.
+func (m *metaClient) indexToReconcile() uint64 { return m.state.toReconcile.load() }
+
+// awaitApplied waits until this node has applied the Raft entry at index.
+func (m *metaClient) awaitApplied(ctx context.Context, index uint64) error {
+	return m.state.awaitIndex(ctx, index)
+}
 
 // retryReconcile requests a round of the reconciler, waits for it, and returns its errors.
 func (m *metaClient) retryReconcile(ctx context.Context) error {
@@ -239,7 +272,7 @@ func (m *metaClient) commitBatch(ctx context.Context, commands []proto.Message) 
 	defer cancel()
 	// Once the node drains, the commands have drainGrace left, so that a quorum without a majority cannot delay the
 	// shutdown.
-	defer context.AfterFunc(m.life.draining, func() { time.AfterFunc(drainGrace, cancel) })()
+	defer context.AfterFunc(m.life.Draining(), func() { time.AfterFunc(drainGrace, cancel) })()
 	var proposals sync.WaitGroup
 	for i, command := range commands {
 		proposals.Go(func() { outcomes[i].result, outcomes[i].err = m.propose(ctx, command) })
@@ -250,7 +283,7 @@ func (m *metaClient) commitBatch(ctx context.Context, commands []proto.Message) 
 
 // propose encodes and commits one command of a batch.
 func (m *metaClient) propose(ctx context.Context, command proto.Message) (metadata.Result, error) {
-	data, err := m.proposer.Encode(time.Now().UnixMilli(), command)
+	data, err := m.encode(time.Now().UnixMilli(), command)
 	if err != nil {
 		return metadata.Result{}, fmt.Errorf("encode metadata command: %w", err)
 	}
@@ -266,6 +299,11 @@ func (m *metaClient) propose(ctx context.Context, command proto.Message) (metada
 		return result, commandError(result.Err)
 	}
 	return result, nil
+}
+
+// encode returns the Raft entry of a command that this process proposes at the given time.
+func (m *metaClient) encode(nowMs int64, command proto.Message) ([]byte, error) {
+	return m.proposer.Encode(nowMs, command)
 }
 
 // proposeWithRetry sends an encoded command to the active controller until this node has applied it or ctx ends.
@@ -370,7 +408,7 @@ func (m *metaClient) SyncMetadata(ctx context.Context) error {
 // awaitReconciled waits until the reconciler has covered the current image. It must not wait for the image's own index,
 // because no round follows a head of the archive.
 func (m *metaClient) awaitReconciled(ctx context.Context) error {
-	return m.rounds.awaitIndex(ctx, m.state.toReconcile.load(), nil)
+	return m.rounds.awaitIndex(ctx, m.indexToReconcile(), nil)
 }
 
 // readBarrier waits until this node has applied everything that was committed before the call (Raft's ReadIndex).
@@ -384,5 +422,5 @@ func (m *metaClient) readBarrier(ctx context.Context) error {
 
 // isSingleNode reports whether no other node can commit metadata.
 func (m *metaClient) isSingleNode() bool {
-	return len(m.raft.Status().ConfState.GetVoters()) == 1 && !m.usesLease()
+	return len(m.raft.Status().ConfState.GetVoters()) == 1 && !m.hasLease.Load()
 }

@@ -57,8 +57,8 @@ type RaftStatus struct {
 	Conf string // the current ConfState as text
 }
 
-// Raft returns the state of this node's Raft member.
-func (m *metaClient) Raft() RaftStatus {
+// RaftStatus returns the state of this node's Raft member.
+func (m *metaClient) RaftStatus() RaftStatus {
 	r := m.recovered
 	s := RaftStatus{Status: m.raft.Status(), Bootstrapped: r.Bootstrapped}
 	s.Conf = formatConfState(s.Status)

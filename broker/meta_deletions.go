@@ -50,3 +50,11 @@ func (a *appliedDeletions) discard(topicID [16]byte) {
 	defer a.mu.Unlock()
 	delete(a.byTopic, topicID)
 }
+
+// deletionsUpTo returns the deletions that this node had applied when image was current, and has not discarded.
+func (m *metaClient) deletionsUpTo(image *metadata.Image) map[[16]byte]*metadata.DeletedTopic {
+	return m.state.deletions.upTo(image)
+}
+
+// discardDeletion forgets the deletion of a topic whose replicas on this node are gone.
+func (m *metaClient) discardDeletion(topicID [16]byte) { m.state.deletions.discard(topicID) }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
@@ -124,4 +125,10 @@ func (e *nodeEnv) absoluteDataDir() string {
 		return e.dir.Path()
 	}
 	return dir
+}
+
+// newIncarnation returns a random incarnation ID.
+func newIncarnation() (id [16]byte) {
+	_, _ = rand.Read(id[:]) // never fails, see crypto/rand
+	return id
 }

@@ -150,7 +150,7 @@ func TestDrainAtCap(t *testing.T) {
 	b := startBroker(t, mem, disk)
 	l := b.mustCreate(t, "t")
 	disk.hang.Store(true)
-	for !b.storage.wal.Full() {
+	for !b.storage.WAL().Full() {
 		if err := <-b.produce(t, l, 10_000); err != nil {
 			t.Fatal(err)
 		}
@@ -205,12 +205,12 @@ func TestCheckpointWithoutDescriptor(t *testing.T) {
 		}
 	}
 	testenv.Eventually(t, "a failed checkpoint", func() bool { return disk.failures.Load() > 0 })
-	before, killed := b.storage.checkpointCount.Load(), mem.Kill()
+	before, killed := b.storage.CheckpointCount(), mem.Kill()
 	if b.Err() != nil {
 		t.Fatal(b.Err())
 	}
 	disk.short.Store(false)
-	testenv.Eventually(t, "the retry", func() bool { return b.storage.checkpointCount.Load() != before })
+	testenv.Eventually(t, "the retry", func() bool { return b.storage.CheckpointCount() != before })
 	again := startBroker(t, killed, killed)
 	if l, err := again.Log("t", 0); err != nil || l.LogEnd() < put {
 		t.Errorf("after a kill the log of %d records ends early, %v", put, err)
@@ -298,7 +298,7 @@ func TestManyPartitions(t *testing.T) {
 				len(data) == 0 || l.LogEnd() != want {
 				t.Fatalf("partition %d of %d records: %d bytes, %v", i, l.LogEnd(), len(data), err)
 			}
-			if open := b.storage.env.FS.(*vfs.DescriptorPool).OpenCount(); open > 4 {
+			if open := b.storage.LogEnv().FS.(*vfs.DescriptorPool).OpenCount(); open > 4 {
 				t.Fatalf("%d descriptors", open)
 			}
 		}

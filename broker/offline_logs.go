@@ -31,6 +31,24 @@ type offlineLogs struct {
 	scans map[ident.TopicPartition]*offlineScan
 }
 
+// newOfflineLogs creates the access to the offline replicas of a node.
+func newOfflineLogs(p *sharedParts) *offlineLogs {
+	return &offlineLogs{
+		nodeEnv: p.nodeEnv,
+		life:    p.life,
+		meta:    p.meta,
+		logs:    p.logs,
+		storage: p.storage,
+		scans:   map[ident.TopicPartition]*offlineScan{},
+	}
+}
+
+// tryLockFiles reserves the files of all offline replicas for a rename. It returns false while a resync runs.
+func (o *offlineLogs) tryLockFiles() bool { return o.files.TryLock() }
+
+// unlockFiles ends what a successful tryLockFiles has begun.
+func (o *offlineLogs) unlockFiles() { o.files.Unlock() }
+
 // offlineScan is one scan of an offline replica's files. The results may be read after done is closed.
 type offlineScan struct {
 	done    chan struct{}
@@ -69,12 +87,12 @@ func (o *offlineLogs) startScan(id ident.TopicPartition) *offlineScan {
 // scanFiles finds the intact batches of a replica. old is its log, if it went offline while the node was running.
 func (o *offlineLogs) scanFiles(t *metadata.Topic, index int32, old *partition.Log) (*rebuild.Remains, error) {
 	p, cfg := &t.Partitions[index], logConfigOf(o.meta.Config(), t)
-	state, checkpointed := o.storage.checkpointer.State(t.ID, index)
+	state, checkpointed := o.storage.Checkpointer().State(t.ID, index)
 	if !checkpointed {
 		state = logstate.EmptyState(logstate.Identity{Topic: t.Name, ID: t.ID, Partition: index, RaftIndex: p.Index},
 			cfg)
 	}
-	remains, err := recovery.Remains(o.storage.env, state, cfg, p.LeaderEpoch)
+	remains, err := recovery.Remains(o.storage.LogEnv(), state, cfg, p.LeaderEpoch)
 	if err != nil {
 		o.logger.Warn("an offline replica cannot be read", "partition", state.Dir, "error", err)
 		return nil, err
@@ -93,7 +111,7 @@ func (o *offlineLogs) storedTopicName(id ident.TopicPartition, entry logEntry) (
 	if entry.log != nil {
 		return entry.log.Identity().Topic, true
 	}
-	state, known := o.storage.checkpointer.State(id.TopicID, id.Partition)
+	state, known := o.storage.Checkpointer().State(id.TopicID, id.Partition)
 	return state.Topic, known
 }
 
@@ -133,8 +151,8 @@ func (o *offlineLogs) awaitSummary(id ident.TopicPartition) (replica.Summary, er
 	if s := o.startScan(id); s != nil {
 		select {
 		case <-s.done:
-		case <-o.life.draining.Done():
-			return replica.Summary{}, o.life.draining.Err()
+		case <-o.life.Draining().Done():
+			return replica.Summary{}, o.life.Draining().Err()
 		}
 	}
 	summary, ok := o.Summary(id)

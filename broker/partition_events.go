@@ -208,8 +208,17 @@ func (e *partitionEvents) logChange(c partitionChange, names []string) {
 	e.limited.Log(context.Background(), level, message, append(attrs, "partitions", strings.Join(names, ","))...)
 }
 
-// addCounts fills in the counts of elections and ISR changes.
-func (e *partitionEvents) addCounts(to *EventCounts) {
+// PartitionCounts counts the changes of partitions that this node led after the change.
+type PartitionCounts struct {
+	LeaderElections map[string]uint64 // by reason
+	ISRShrinks      map[string]uint64 // by reason
+	ISRExpands      uint64
+}
+
+// partitionCounts returns the counts of elections and ISR changes since startup.
+func (m *metaClient) partitionCounts() PartitionCounts { return m.events.totals() }
+
+func (e *partitionEvents) totals() PartitionCounts {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	byReason := func(kind changeKind, reasons []string) map[string]uint64 {
@@ -219,8 +228,11 @@ func (e *partitionEvents) addCounts(to *EventCounts) {
 		}
 		return counts
 	}
-	to.LeaderElections, to.ISRShrinks = byReason(leaderElected, electionReasons), byReason(isrShrank, shrinkReasons)
-	to.ISRExpands = e.counts[partitionChange{kind: isrExpanded}]
+	return PartitionCounts{
+		LeaderElections: byReason(leaderElected, electionReasons),
+		ISRShrinks:      byReason(isrShrank, shrinkReasons),
+		ISRExpands:      e.counts[partitionChange{kind: isrExpanded}],
+	}
 }
 
 // observedState passes every change of a stateMachine to partitionEvents. The reconciler could not do that: it skips

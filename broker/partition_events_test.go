@@ -84,8 +84,7 @@ func TestFailoverOfManyPartitionsLogsTwoLines(t *testing.T) {
 		!strings.Contains(text, "node=2 reason=failover previous_node=1 count=10000 partitions=t-0,t-1,") {
 		t.Errorf("log:\n%s", text)
 	}
-	var counts EventCounts
-	events.addCounts(&counts)
+	counts := events.totals()
 	if counts.LeaderElections[electionFailover] != 10_000 || counts.ISRShrinks[shrinkFenced] != 10_000 {
 		t.Errorf("counts: %+v", counts)
 	}

@@ -26,7 +26,7 @@ type peerHandler struct {
 
 func (h *peerHandler) Step(from peer.Node, m *raftpb.Message) {
 	if h.guard.mayExchange(from.Member, from.Address) && h.guard.allowsElectionMessage(m) {
-		h.meta.raft.Step(m)
+		h.meta.Raft().Step(m)
 	}
 }
 
@@ -44,10 +44,10 @@ func (h *peerHandler) Beat(ctx context.Context, from peer.Node, r *peerpb.BeatRe
 }
 
 func (h *peerHandler) ServeReplicas(from peer.Node, s peer.Stream) error {
-	if !h.life.ready.Load() {
+	if !h.life.isReady() {
 		return nil // this node is starting; the other one opens the stream again
 	}
-	return h.replication.manager.Serve(from.ID, s)
+	return h.replication.Manager().Serve(from.ID, s)
 }
 
 // Enlist handles AddPartitionsToTxn between nodes.
@@ -64,7 +64,7 @@ func (h *peerHandler) Mark(ctx context.Context, _ peer.Node, r *peerpb.MarkReque
 
 // Backlogs measures consumer lag for a group coordinator. The empty response of a starting node means unknown.
 func (h *peerHandler) Backlogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsResponse {
-	if !h.life.ready.Load() {
+	if !h.life.isReady() {
 		return &peerpb.BacklogsResponse{}
 	}
 	return h.backlogs(r)

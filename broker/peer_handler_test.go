@@ -25,7 +25,7 @@ func TestStrangers(t *testing.T) {
 	m.await("the removal of node 3", func() bool {
 		_, _ = m.nodes[1].commit(t.Context(), &metapb.UnregisterBroker{NodeId: 3}) // rejected until the node is fenced
 		for _, n := range m.nodes {
-			if isQuorumMember(n.Raft().ConfState, removed.Member) || n.Raft().Applied < removed.Applied {
+			if isQuorumMember(n.RaftStatus().ConfState, removed.Member) || n.RaftStatus().Applied < removed.Applied {
 				return false
 			}
 		}

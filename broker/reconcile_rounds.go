@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -14,8 +15,7 @@ import (
 type reconcileRounds struct {
 	life *lifecycle
 	last atomic.Pointer[reconcileRound] // only the reconciler replaces it
-	// retryNeeded is set by the reconciler when a step has failed. It is cleared by the goroutine that requests
-	// another round: after retention, or when a full disk has space again.
+	// retryNeeded is set by requestRetry and cleared by takeRetry.
 	retryNeeded atomic.Bool
 }
 
@@ -45,6 +45,13 @@ func (r *reconcileRounds) publish(index uint64, failed map[[16]byte]error) {
 	close(previous.next)
 }
 
+// requestRetry records that a step of the reconciler has failed.
+func (r *reconcileRounds) requestRetry() { r.retryNeeded.Store(true) }
+
+// takeRetry reports whether a step has failed since the last call. The caller then requests another round. It is
+// called after retention, and when a full disk has space again.
+func (r *reconcileRounds) takeRetry() bool { return r.retryNeeded.Swap(false) }
+
 // awaitIndex waits until a round has covered the command at a Raft index. It returns that round's error for topicID,
 // which may be nil. The errors of other topics do not concern the command.
 func (r *reconcileRounds) awaitIndex(ctx context.Context, index uint64, topicID []byte) error {
@@ -66,10 +73,13 @@ func (r *reconcileRounds) awaitNext(ctx context.Context, round *reconcileRound) 
 	select {
 	case <-round.next:
 		return nil
-	case <-r.life.quit:
+	case <-r.life.Quit():
 		return errorf(kerr.RequestTimedOut, "the node is stopping; the metadata command is committed")
 	case <-ctx.Done():
 		return errorf(kerr.RequestTimedOut,
 			"the metadata command is committed, but the partitions on this node were not ready in time: %v", ctx.Err())
 	}
 }
+
+// reconcileTimeout limits the wait for a retried round, and for the commit of TopicDropped commands.
+const reconcileTimeout = 10 * time.Second

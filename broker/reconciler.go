@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
@@ -16,9 +15,6 @@ import (
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
-
-// reconcileTimeout limits the wait for a retried round, and for the commit of TopicDropped commands.
-const reconcileTimeout = 10 * time.Second
 
 // reconciler makes the partitions of this node match the metadata, whichever node proposed a change. It has its own
 // goroutine, which Raft only wakes, because opening and dropping partitions waits for the disk and elections must not.
@@ -45,14 +41,32 @@ type reconciler struct {
 	markerCurrent bool
 }
 
+// newReconciler creates the reconciler of a node.
+func newReconciler(
+	p *sharedParts, repl *replication, coords *coordinators, offline *offlineLogs,
+) *reconciler {
+	return &reconciler{
+		nodeEnv:      p.nodeEnv,
+		life:         p.life,
+		meta:         p.meta,
+		rounds:       p.rounds,
+		logs:         p.logs,
+		storage:      p.storage,
+		incidents:    p.incidents,
+		replication:  repl,
+		coordinators: coords,
+		offline:      offline,
+	}
+}
+
 // run reconciles until the node closes. joined means that this process has joined the cluster as a new member.
 func (r *reconciler) run(joined bool) {
 	previous, registered := r.meta.Image(), false
 	for {
 		select {
-		case <-r.life.quit:
+		case <-r.life.Quit():
 			return
-		case <-r.meta.state.changed:
+		case <-r.meta.changes():
 		}
 		image := r.meta.Image()
 		r.updatePeerAddresses(image)
@@ -122,7 +136,7 @@ func (r *reconciler) reconcile(previous, image *metadata.Image) (failed map[[16]
 		if err := r.openTopic(t); err != nil {
 			r.logger.Warn("cannot open the partitions of a topic; retrying", "topic", t.Name, "error", err)
 			failed[t.ID] = err
-			r.rounds.retryNeeded.Store(true)
+			r.rounds.requestRetry()
 		}
 	}
 	// The roles follow the opening of the logs, and the coordinators follow the roles, because they load only
@@ -143,12 +157,12 @@ func (r *reconciler) reportDrops(topicIDs [][16]byte) {
 	for _, id := range topicIDs {
 		reports = append(reports, &metapb.TopicDropped{NodeId: r.nodeID, Id: id[:]})
 	}
-	ctx, cancel := context.WithTimeout(r.life.draining, reconcileTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), reconcileTimeout)
 	defer cancel()
 	for _, outcome := range r.meta.commitAll(ctx, reports) {
 		if outcome.err != nil {
 			r.logger.Warn("cannot report that a deleted topic was dropped; retrying", "error", outcome.err)
-			r.rounds.retryNeeded.Store(true)
+			r.rounds.requestRetry()
 			return
 		}
 	}
@@ -173,7 +187,7 @@ func (r *reconciler) openTopic(t *metadata.Topic) error {
 		if l == nil {
 			var err error
 			identity := logstate.Identity{Topic: t.Name, ID: t.ID, Partition: index, RaftIndex: p.Index}
-			if l, err = partition.Create(r.storage.env, identity, cfg); err != nil {
+			if l, err = partition.Create(r.storage.LogEnv(), identity, cfg); err != nil {
 				return errorf(kerr.KafkaStorageError, "%v", err)
 			}
 			r.logs.addOpen(id, l)
@@ -189,14 +203,14 @@ func (r *reconciler) openTopic(t *metadata.Topic) error {
 
 // updateReplicaRoles has the replica manager make the replicated partitions leaders or followers.
 func (r *reconciler) updateReplicaRoles(image *metadata.Image) {
-	if r.replication.manager == nil {
+	if r.replication.Manager() == nil {
 		return
 	}
 	var brokerEpoch int64
 	if self := image.Brokers[r.nodeID]; self != nil {
 		brokerEpoch = self.Epoch
 	}
-	r.replication.manager.Apply(image, r.logs.openLogsByID(), brokerEpoch)
+	r.replication.Manager().Apply(image, r.logs.openLogsByID(), brokerEpoch)
 }
 
 // maxLeaderlessLogged limits how many partitions logLeaderlessPartitions names in one round.
@@ -205,7 +219,7 @@ const maxLeaderlessLogged = 20
 // logLeaderlessPartitions logs the partitions that have lost their leader, and those that have one again. Only the
 // active controller does so, because all nodes with a replica may be down.
 func (r *reconciler) logLeaderlessPartitions(previous, image *metadata.Image) {
-	if status := r.meta.raft.Status(); status.Leader != status.MemberID {
+	if status := r.meta.Raft().Status(); status.Leader != status.MemberID {
 		return
 	}
 	changes := 0

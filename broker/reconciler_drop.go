@@ -64,7 +64,7 @@ func (known removals) dropIndex(topicID [16]byte) uint64 {
 // dropRemoved drops the replicas that were deleted or reassigned. It returns the IDs of the deleted topics whose drop
 // this node must report now. The Dropped frames are fsynced when it returns.
 func (r *reconciler) dropRemoved(image *metadata.Image) (toReport [][16]byte) {
-	applied := r.meta.state.deletions.upTo(image)
+	applied := r.meta.deletionsUpTo(image)
 	known := r.findRemovals(image, applied)
 	failed := r.dropOffline(known)
 	for id, l := range r.logs.selectOpen(func(id ident.TopicPartition, _ *partition.Log) bool {
@@ -82,11 +82,11 @@ func (r *reconciler) dropRemoved(image *metadata.Image) (toReport [][16]byte) {
 		r.logs.removeOpen(id, l)
 		// The directory stays until the next checkpoint, because the current one still lists the partition and recovery
 		// would start from it.
-		r.storage.checkpointer.DeleteAfterCheckpoint(dir)
+		r.storage.Checkpointer().DeleteAfterCheckpoint(dir)
 	}
 	for topicID := range applied {
 		if !failed[topicID] {
-			r.meta.state.deletions.discard(topicID)
+			r.meta.discardDeletion(topicID)
 		}
 	}
 	for topicID, d := range image.Deleted {
@@ -114,14 +114,14 @@ func mayMissDeletion(image *metadata.Image, d *metadata.DeletedTopic) bool {
 
 func (r *reconciler) retryDropLater(name string, err error) {
 	r.logger.Warn("cannot drop a deleted partition; retrying", "partition", name, "error", err)
-	r.rounds.retryNeeded.Store(true)
+	r.rounds.requestRetry()
 }
 
 // dropOffline drops the offline replicas that were deleted or reassigned, which frees their disk space and their
 // directory names. It returns the IDs of the topics for which a drop failed.
 func (r *reconciler) dropOffline(known removals) (failed map[[16]byte]bool) {
 	failed = map[[16]byte]bool{}
-	checkpointer := r.storage.checkpointer
+	checkpointer := r.storage.Checkpointer()
 	for id := range r.logs.offlineEntries() {
 		switch {
 		case r.isRemoved(known, id):
@@ -165,7 +165,7 @@ func (r *reconciler) quarantineUnexplained(image *metadata.Image) {
 		if err := r.quarantineLog(l, image); err != nil {
 			r.logger.Warn("cannot quarantine a partition that the metadata does not explain; retrying",
 				"partition", l.Name(), "error", err)
-			r.rounds.retryNeeded.Store(true)
+			r.rounds.requestRetry()
 			continue
 		}
 		r.logs.removeOpen(id, l)

@@ -58,8 +58,8 @@ func (r *reconciler) renameTo(
 	}
 	if len(renamings) > open {
 		// A resync can take long, and the reconciler must not wait for it.
-		if r.offline.files.TryLock() {
-			defer r.offline.files.Unlock()
+		if r.offline.tryLockFiles() {
+			defer r.offline.unlockFiles()
 		} else {
 			for _, offline := range renamings[open:] {
 				failed[offline.ID.TopicID] = errorf(kerr.KafkaStorageError, "%v", errResyncRunning)
@@ -67,7 +67,7 @@ func (r *reconciler) renameTo(
 			renamings = renamings[:open]
 		}
 	}
-	errs, fatal := r.storage.checkpointer.Rename(renamings)
+	errs, fatal := r.storage.Checkpointer().Rename(renamings)
 	if fatal == nil && len(renamings) > open {
 		// A resync finds the files of an offline replica through the last checkpoint.
 		if fatal = r.storage.checkpoint(); errors.Is(fatal, partition.ErrNoSpace) {

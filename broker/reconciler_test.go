@@ -87,7 +87,7 @@ func TestInstalledSnapshot(t *testing.T) {
 	}
 	defer b.mustClose(t)
 	b.mustRegister(t)
-	snap, err := b.metaClient.state.Snapshot() // nothing else uses the state now
+	snap, err := b.metaClient.stateMachine().Snapshot() // nothing else uses the state now
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -35,16 +34,23 @@ type registrar struct {
 	epochCheck  chan struct{}            // holds a value while a partition may need a higher leader epoch
 }
 
-// newIncarnation returns a random incarnation ID.
-func newIncarnation() (id [16]byte) {
-	_, _ = rand.Read(id[:]) // never fails, see crypto/rand
-	return id
+// newRegistrar creates the registrar of a node that has not registered yet.
+func newRegistrar(p *sharedParts, dirGuard *directoryGuard) *registrar {
+	return &registrar{
+		nodeEnv:    p.nodeEnv,
+		life:       p.life,
+		meta:       p.meta,
+		logs:       p.logs,
+		space:      p.space,
+		guard:      dirGuard,
+		epochCheck: make(chan struct{}, 1),
+	}
 }
 
 // awaitController waits until Raft has a leader. That leader has been probed, so the registration that follows reports
 // a rollback that it knows of.
 func (r *registrar) awaitController(ctx context.Context) error {
-	raft := r.meta.raft
+	raft := r.meta.Raft()
 	defer r.endWait()
 	for r.isClustered() {
 		changed := raft.LeaderChanged() // before the check, so that no change is missed
@@ -56,9 +62,9 @@ func (r *registrar) awaitController(ctx context.Context) error {
 		case <-changed:
 		case <-raft.Failed():
 			return raft.Err()
-		case <-r.life.draining.Done():
-			return r.life.draining.Err()
-		case <-r.life.failed:
+		case <-r.life.Draining().Done():
+			return r.life.Draining().Err()
+		case <-r.life.Failed():
 			return r.life.Err()
 		case <-ctx.Done():
 			return fmt.Errorf("register broker %d: the cluster has no leader: %w", r.nodeID, ctx.Err())
@@ -73,7 +79,7 @@ func (r *registrar) register(ctx context.Context, incarnation [16]byte, endpoint
 	previous := r.incarnation.Swap(&incarnation)
 	// The flag is read before the command is built. A rollback that is detected later may be missing from the command,
 	// and must not be marked as registered.
-	reportsRollback := r.guard.rolledBack.Load() && (previous == nil || *previous != incarnation)
+	reportsRollback := r.guard.isRolledBack() && (previous == nil || *previous != incarnation)
 	// If the metadata format rises meanwhile, the node registers again, with the fields that the newer format adds.
 	for format := uint32(0); format != r.meta.Image().Format; {
 		format = r.meta.Image().Format
@@ -126,7 +132,7 @@ func (r *registrar) damagedRanges() []*metapb.DamagedRange {
 	for _, l := range r.logs.openLogs() {
 		// A rollback does not tell which partitions have lost records, so every replicated one is reported.
 		if loss, id := l.PossibleLoss(), l.Identity(); loss.Exists ||
-			(r.guard.rolledBack.Load() && l.Config().Replicated) {
+			(r.guard.isRolledBack() && l.Config().Replicated) {
 			ranges = append(ranges,
 				&metapb.DamagedRange{TopicId: id.ID[:], Partition: uint32(id.Partition), ProvenEnd: loss.From})
 		}
@@ -146,7 +152,7 @@ func (r *registrar) renewRegistration(ctx context.Context) error {
 
 // reregister registers the node as a new incarnation, and reports whether that succeeded.
 func (r *registrar) reregister() bool {
-	ctx, cancel := context.WithTimeout(r.life.draining, reregisterTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), reregisterTimeout)
 	defer cancel()
 	if err := r.register(ctx, newIncarnation(), r.life.Listeners()); err != nil {
 		r.logger.Warn("leader epochs are not raised yet", "error", err)
@@ -157,10 +163,10 @@ func (r *registrar) reregister() bool {
 
 // registerRollback registers again if a rollback of the WAL was detected after the node had registered.
 func (r *registrar) registerRollback() {
-	if !r.life.isServing() || !r.guard.rolledBack.Load() || r.guard.rollbackRegistered.Load() {
+	if !r.life.isServing() || !r.guard.isRolledBack() || r.guard.isRollbackRegistered() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.life.draining, joinTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), joinTimeout)
 	defer cancel()
 	if err := r.register(ctx, newIncarnation(), r.life.Listeners()); err != nil {
 		r.logger.Warn("the rollback of the data directory is not registered yet; retrying", "error", err)
@@ -190,14 +196,14 @@ func (r *registrar) requestEpochCheck() {
 func (r *registrar) runEpochUpdates() {
 	for {
 		select {
-		case <-r.life.quit:
+		case <-r.life.Quit():
 			return
 		case <-r.epochCheck:
 		}
 		for r.needsHigherEpoch() {
 			// Each registration writes to the Raft log, so none is attempted while the disk is still full.
 			r.space.check()
-			if !r.space.full.Load() && r.reregister() {
+			if !r.space.isLocalFull() && r.reregister() {
 				continue // each registration raises the epochs by one, so several may be needed
 			}
 			if !r.life.sleep(epochRetryInterval) {

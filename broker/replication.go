@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/loglimit"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -29,8 +30,30 @@ type replication struct {
 	incidents *incidentLog
 	limited   *slog.Logger // for the messages that a failover causes once for each partition
 
-	manager *replica.Manager // set by Open; nil without a network
+	manager *replica.Manager
 }
+
+// newReplication creates the part without a replica manager, which start adds.
+func newReplication(p *sharedParts) *replication {
+	return &replication{
+		nodeEnv:   p.nodeEnv,
+		meta:      p.meta,
+		incidents: p.incidents,
+		limited:   loglimit.New(p.logger, maxRepeatedLines),
+	}
+}
+
+// start creates the replica manager. It completes the options with the node ID, the logger, and the handlers of losses.
+func (r *replication) start(o replica.Options) {
+	o.NodeID = r.nodeID
+	o.Logger = r.limited
+	o.OnLossAccepted = r.handleLossAccepted
+	o.SaveTruncated = r.saveTruncatedRecords
+	r.manager = replica.NewManager(o)
+}
+
+// Manager returns the replica manager. It is nil before start, and on a node without a network.
+func (r *replication) Manager() *replica.Manager { return r.manager }
 
 // BlockedReplica is a replica of this node that cannot lead or follow without a risk of losing acknowledged records.
 type BlockedReplica struct {

@@ -43,10 +43,11 @@ type restorer struct {
 	life     *lifecycle
 	meta     *metaClient
 	logs     *logTable
+	rounds   *reconcileRounds
 	storage  *localStorage
 	space    *diskSpace
 	options  *RestoreOptions    // nil if the node was started without any
-	own      store.Store        // ArchiveOptions.Store
+	own      store.Store        // replaces the store of chronik.archive.url, for tests
 	archiver *archiver.Archiver // nil without an archive
 
 	// prepare sets these fields, on the node that bootstraps the cluster.
@@ -57,10 +58,22 @@ type restorer struct {
 	jobs map[metadata.RestoreSource]*restoreJob
 }
 
-func newRestorer(meta *metaClient, logs *logTable, storage *localStorage, o Options) *restorer {
+// newRestorer creates the restorer of a node. Each of options, own and backup may be nil.
+func newRestorer(
+	p *sharedParts, options *RestoreOptions, own store.Store, backup *archiver.Archiver,
+) *restorer {
 	return &restorer{
-		nodeEnv: meta.nodeEnv, life: meta.life, meta: meta, logs: logs, storage: storage, space: storage.space,
-		options: o.Restore, own: o.Archive.Store, jobs: map[metadata.RestoreSource]*restoreJob{},
+		nodeEnv:  p.nodeEnv,
+		life:     p.life,
+		meta:     p.meta,
+		logs:     p.logs,
+		rounds:   p.rounds,
+		storage:  p.storage,
+		space:    p.space,
+		options:  options,
+		own:      own,
+		archiver: backup,
+		jobs:     map[metadata.RestoreSource]*restoreJob{},
 	}
 }
 
@@ -84,11 +97,11 @@ func (r *restorer) run() {
 	var jobs sync.WaitGroup
 	defer jobs.Wait()
 	// Only after the first round of the reconciler is the metadata known to be current.
-	for round := r.meta.rounds.latest(); ; round = r.meta.rounds.latest() {
+	for round := r.rounds.latest(); ; round = r.rounds.latest() {
 		if round.index > 0 {
 			r.updateJobs(&jobs)
 		}
-		if r.meta.rounds.awaitNext(r.life.alive, round) != nil {
+		if r.rounds.awaitNext(r.life.Alive(), round) != nil {
 			return
 		}
 	}
@@ -114,7 +127,7 @@ func (r *restorer) updateJobs(jobs *sync.WaitGroup) {
 	}
 	for source := range sources {
 		if r.jobs[source] == nil {
-			ctx, stop := context.WithCancel(r.life.draining)
+			ctx, stop := context.WithCancel(r.life.Draining())
 			job := &restoreJob{restorer: r, source: source, stop: stop, progress: &restore.Progress{}}
 			r.jobs[source] = job
 			jobs.Go(func() { job.run(ctx) })
@@ -125,7 +138,7 @@ func (r *restorer) updateJobs(jobs *sync.WaitGroup) {
 // run advances the restore after each change of the metadata, until ctx ends.
 func (j *restoreJob) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		round := j.meta.rounds.latest()
+		round := j.rounds.latest()
 		image := j.meta.Image()
 		var err error
 		if image.Restore != nil {
@@ -136,9 +149,9 @@ func (j *restoreJob) run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 		case err == nil:
-			_ = j.meta.rounds.awaitNext(ctx, round) // the loop ends with ctx
+			_ = j.rounds.awaitNext(ctx, round) // the loop ends with ctx
 		case image.Restore != nil && (isFatalToRestore(err) || j.failsFast()):
-			if j.space.full.Load() && !errors.Is(err, ErrNoRoom) {
+			if j.space.isLocalFull() && !errors.Is(err, ErrNoRoom) {
 				err = fmt.Errorf("%w: %w", ErrNoRoom, err)
 			}
 			j.life.fail(&RestoreError{URL: j.url(), HasBegun: true, Err: err})
@@ -251,7 +264,7 @@ func (j *restoreJob) advanceTopics(ctx context.Context, image *metadata.Image) e
 	topics := j.fedTopics(image)
 	err := j.fill(ctx, image, topics)
 	// A lack of space is not waited out, because the restore would take whatever is freed for the producers.
-	if err != nil && ctx.Err() == nil && (isFatalToRestore(err) || errors.Is(err, ErrNoRoom) || j.space.full.Load()) {
+	if err != nil && ctx.Err() == nil && (isFatalToRestore(err) || errors.Is(err, ErrNoRoom) || j.space.isLocalFull()) {
 		j.logger.Error("cannot restore a topic", "point", j.source.Point, "error", err)
 		failure := fmt.Sprintf("node %d: %.2000v%s", j.nodeID, err, j.checkAfterDamage(ctx, j.url(), err))
 		return j.report(ctx, image, topics, failure)
@@ -285,7 +298,7 @@ func (j *restoreJob) fill(ctx context.Context, image *metadata.Image, topics []*
 	}
 	var targets []restore.Target
 	for _, t := range topics {
-		if err := j.meta.rounds.awaitIndex(ctx, t.Index, t.ID[:]); err != nil {
+		if err := j.rounds.awaitIndex(ctx, t.Index, t.ID[:]); err != nil {
 			j.meta.wakeReconciler()
 			return err
 		}

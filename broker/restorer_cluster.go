@@ -69,6 +69,9 @@ func (r *restorer) prepare(ctx context.Context) error {
 	return nil
 }
 
+// ContinuesArchive reports whether prepare has found that the new cluster continues the archive that it restores.
+func (r *restorer) ContinuesArchive() bool { return r.continuesArchive }
+
 // begin commits the prepared restore and its settings. It is part of the bootstrap, so no other node has joined yet,
 // and a crash begins from scratch.
 func (r *restorer) begin(ctx context.Context) error {
@@ -112,7 +115,7 @@ func (r *restorer) checkJoinedCluster(ctx context.Context, peerAddress string) e
 		return nil
 	}
 	// The restore begins before the first node admits others, so current metadata has it.
-	if _, err := r.meta.raft.ReadIndex(ctx); err != nil {
+	if _, err := r.meta.Raft().ReadIndex(ctx); err != nil {
 		return fmt.Errorf("check that cluster %s is restored: %w", r.ClusterID(), err)
 	}
 	image := r.meta.Image()
@@ -249,28 +252,6 @@ func (j *restoreJob) continueArchive(ctx context.Context) error {
 	return err
 }
 
-// AwaitRestore returns when the cluster is not being restored, and this node serves its partitions. The caller must not
-// admit clients before that. Call it after SetListeners.
-func (b *Broker) AwaitRestore(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(b.lifecycle.alive, cancel)()
-	var err error
-	for round := b.rounds.latest(); err == nil && b.Image().Restore != nil; round = b.rounds.latest() {
-		err = b.rounds.awaitNext(ctx, round)
-	}
-	if err == nil {
-		err = b.awaitReconciled(ctx)
-	}
-	switch {
-	case b.Err() != nil:
-		return b.Err()
-	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("the restore is not complete, and continues at the next startup: %w", ctx.Err())
-	}
-	return err
-}
-
 // RestoreProgress is how far this node has come with a restore.
 type RestoreProgress struct {
 	Done, Total int64   // bytes of this node's replicas; both are 0 until the first batches arrive
@@ -289,17 +270,17 @@ func (p RestoreProgress) String() string {
 		100*p.Done/p.Total, humanize.Duration(p.SecondsLeft))
 }
 
-// RestoreProgress returns the progress of the restore of the cluster.
-func (b *Broker) RestoreProgress() RestoreProgress {
-	image := b.Image()
+// clusterProgress returns the progress of the restore of the cluster.
+func (r *restorer) clusterProgress() RestoreProgress {
+	image := r.meta.Image()
 	if image.Restore == nil {
 		return RestoreProgress{}
 	}
-	p := b.restorer.progressOf(image.Restore.Source)
+	p := r.progressOf(image.Restore.Source)
 	topics := slices.DeleteFunc(slices.Collect(maps.Values(image.Topics)), func(t *metadata.Topic) bool {
 		return t.Feed == nil
 	})
-	if unfilled := unfilledNodes(image, topics...); !slices.Contains(unfilled, b.nodeID) {
+	if unfilled := unfilledNodes(image, topics...); !slices.Contains(unfilled, r.nodeID) {
 		p.WaitingFor = slices.Compact(slices.Sorted(slices.Values(append(unfilled, absentNodes(image)...))))
 	}
 	return p

@@ -1,11 +1,9 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
-	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -15,9 +13,9 @@ var ErrNoRoom = errors.New("not enough disk space")
 // checkClusterRoom returns ErrNoRoom unless the restore of a cluster can write bytes more to this node. No producer is
 // running yet, so it may use everything but the reserve.
 func (r *restorer) checkClusterRoom(bytes int64) error {
-	if spare, ok := r.space.spare(r.space.reserve); ok && spare < bytes {
+	if spare, ok := r.space.spare(r.space.Reserve()); ok && spare < bytes {
 		return fmt.Errorf("%w: the restore needs %s in %s, which has %s besides chronik.disk.reserve.bytes", ErrNoRoom,
-			humanize.Size(bytes), r.space.dir, humanize.Size(max(spare, 0)))
+			humanize.Size(bytes), r.dir.Path(), humanize.Size(max(spare, 0)))
 	}
 	return nil
 }
@@ -25,9 +23,9 @@ func (r *restorer) checkClusterRoom(bytes int64) error {
 // checkTopicRoom returns ErrNoRoom unless the restore of a topic can write bytes more to this node. It must not make
 // the disk low on space, because the trash is purged then, and the rest belongs to the producers.
 func (r *restorer) checkTopicRoom(bytes int64) error {
-	if spare, ok := r.space.spare(r.space.lowBelow); ok && spare < bytes {
+	if spare, ok := r.space.spare(r.space.LowBelow()); ok && spare < bytes {
 		return fmt.Errorf("%w: the restore needs %s and must leave %s free for producers, so the disk lacks %s",
-			ErrNoRoom, humanize.Size(bytes), humanize.Size(r.space.lowBelow), humanize.Size(bytes-spare))
+			ErrNoRoom, humanize.Size(bytes), humanize.Size(r.space.LowBelow()), humanize.Size(bytes-spare))
 	}
 	return nil
 }
@@ -44,14 +42,4 @@ func (r *restorer) admitTopic(bytes int64, self *restoreJob) error {
 	}
 	r.mu.Unlock()
 	return r.checkTopicRoom(bytes)
-}
-
-// checkRestoreRoom implements the operation check-room.
-func (b *Broker) checkRestoreRoom(_ context.Context, needs operation.Needs, _ bool) (room operation.Room, _ error) {
-	if bytes, hasReplica := needs.NodeBytes[b.nodeID]; hasReplica {
-		if err := b.restorer.admitTopic(bytes, nil); err != nil {
-			room.Shortage = fmt.Sprintf("node %d: %v", b.nodeID, err)
-		}
-	}
-	return room, nil
 }

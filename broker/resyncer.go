@@ -45,6 +45,23 @@ type resyncer struct {
 	incidents   *incidentLog
 }
 
+// newResyncer creates the resyncer of a node.
+func newResyncer(
+	p *sharedParts, reg *registrar, repl *replication, offline *offlineLogs,
+) *resyncer {
+	return &resyncer{
+		nodeEnv:     p.nodeEnv,
+		life:        p.life,
+		meta:        p.meta,
+		logs:        p.logs,
+		storage:     p.storage,
+		incidents:   p.incidents,
+		registrar:   reg,
+		replication: repl,
+		offline:     offline,
+	}
+}
+
 // resyncTask is an offline replica of this node that is due for a resync, with its current metadata.
 type resyncTask struct {
 	id    ident.TopicPartition
@@ -78,7 +95,7 @@ type resyncedReplica struct {
 
 // run resyncs replicas, one at a time, until the node closes.
 func (r *resyncer) run() {
-	if r.replication.manager == nil {
+	if r.replication.Manager() == nil {
 		return
 	}
 	histories := map[ident.TopicPartition]*resyncHistory{}
@@ -163,7 +180,7 @@ func (r *resyncer) stopDamagedLogs() (mustRegister bool) {
 // isLossAccepted reports whether an operator has decided that a corrupt leader is resynced, with the loss of the
 // records that no other replica has.
 func (r *resyncer) isLossAccepted(l *partition.Log, p *metadata.Partition) bool {
-	return r.replication.manager.IsLossAccepted(replicaID(l), p.LeaderEpoch, replica.CorruptLeader)
+	return r.replication.Manager().IsLossAccepted(replicaID(l), p.LeaderEpoch, replica.CorruptLeader)
 }
 
 // hasOtherLiveISRMember reports whether the ISR of a partition has a live node other than this one.
@@ -182,7 +199,7 @@ func (r *resyncer) blockCorruptLeader(l *partition.Log, image *metadata.Image, p
 	fenced := slices.DeleteFunc(slices.Clone(p.Replicas), func(node int32) bool {
 		return image.Brokers[node] == nil || !image.Brokers[node].Fenced
 	})
-	r.replication.manager.Block(replica.Blocked{
+	r.replication.Manager().Block(replica.Blocked{
 		ID: replicaID(l), LeaderEpoch: p.LeaderEpoch, Obstacle: replica.CorruptLeader, Absent: fenced,
 		Reason: fmt.Sprintf("the last in-sync replica is corrupt (%v); an unknown number of records "+
 			"in the corrupt batches is lost unless another replica has them", damage),
@@ -263,15 +280,15 @@ func (r *resyncer) resyncAll(
 	if len(due) == 0 {
 		return nil
 	}
-	manager := r.replication.manager
-	summaries, describedAt := manager.CollectSummaries(r.life.draining, due), time.Now()
+	manager := r.replication.Manager()
+	summaries, describedAt := manager.CollectSummaries(r.life.Draining(), due), time.Now()
 	for _, task := range tasks {
 		h := histories[task.id]
 		if describedAt.Before(h.nextAttempt) {
 			continue
 		}
 		if time.Since(describedAt) > resyncInterval { // the summaries went stale during the previous tasks
-			summaries[task.id] = manager.CollectSummaries(r.life.draining, []ident.TopicPartition{task.id})[task.id]
+			summaries[task.id] = manager.CollectSummaries(r.life.Draining(), []ident.TopicPartition{task.id})[task.id]
 		}
 		switch done, err := r.resyncReplica(task, h, summaries[task.id]); {
 		case errors.Is(err, errResyncWaiting):
@@ -297,7 +314,7 @@ func (r *resyncer) recordFailure(task resyncTask, h *resyncHistory, err error) {
 	r.logger.Warn("a damaged partition is not repaired yet; retrying",
 		"partition", task.name, "leader", task.Leader, "error", err)
 	if h.failures >= 3 {
-		r.replication.manager.Block(replica.Blocked{
+		r.replication.Manager().Block(replica.Blocked{
 			ID: task.id, LeaderEpoch: task.LeaderEpoch, Obstacle: replica.Failing,
 			Reason: fmt.Sprintf("its repair has failed %d times: %v", h.failures, err),
 		})
@@ -314,7 +331,7 @@ func (r *resyncer) recordFailure(task resyncTask, h *resyncHistory, err error) {
 
 // resyncReplica restores the files of a replica and opens its log. others are the summaries of the other replicas.
 func (r *resyncer) resyncReplica(task resyncTask, h *resyncHistory, others []replica.Summary) (resyncedReplica, error) {
-	ctx, cancel := context.WithCancel(r.life.draining)
+	ctx, cancel := context.WithCancel(r.life.Draining())
 	defer cancel()
 	entry, _ := r.logs.offlineEntry(task.id)
 	// The old log is closed before its files are replaced. It has already failed, so an error here does not stop the
@@ -331,7 +348,7 @@ func (r *resyncer) resyncReplica(task resyncTask, h *resyncHistory, others []rep
 	saveEvidence := func(name, file string, offset, length int64) (string, error) {
 		return datadir.SaveEvidenceRange(r.fs, r.dir.Path(), name, file, offset, length)
 	}
-	l, err := r.storage.checkpointer.Reopen(entry.log, restored.state, r.logConfig(task), saveEvidence)
+	l, err := r.storage.Checkpointer().Reopen(entry.log, restored.state, r.logConfig(task), saveEvidence)
 	if err != nil {
 		return resyncedReplica{}, err
 	}
@@ -344,7 +361,7 @@ func (r *resyncer) resyncReplica(task resyncTask, h *resyncHistory, others []rep
 func (r *resyncer) bringOnline(resynced []resyncedReplica) error {
 	// A checkpoint must list the replicas first: before they acknowledge anything, recovery has to know of them.
 	unlisted := func(done resyncedReplica) bool {
-		return !r.storage.checkpointer.IsListedOnline(done.id.TopicID, done.id.Partition)
+		return !r.storage.Checkpointer().IsListedOnline(done.id.TopicID, done.id.Partition)
 	}
 	for slices.ContainsFunc(resynced, unlisted) {
 		if err := r.storage.checkpoint(); err != nil && !errors.Is(err, partition.ErrNoSpace) {
@@ -366,7 +383,7 @@ func (r *resyncer) bringOnline(resynced []resyncedReplica) error {
 	r.logs.markOpen(logs)
 	for _, done := range resynced {
 		r.offline.invalidateScan(done.id)
-		r.replication.manager.Unblock(done.id)
+		r.replication.Manager().Unblock(done.id)
 		r.reportResynced(done)
 		r.reportLostOffsets(done)
 	}

@@ -55,7 +55,7 @@ func (r *resyncer) restoreLog(
 	}
 	// The resync discards what the leader does not have, so, like the truncation of a follower, it must not discard
 	// committed records without an unclean election or an accepted loss.
-	manager := r.replication.manager
+	manager := r.replication.Manager()
 	assignment, _ := manager.Assignment(task.id)
 	own := r.lastKnownSummary(task.id)
 	if manager.RejectTruncation(task.id, task.name, assignment, own.Truncation(assignment, leader.CommonEnd(&own))) {
@@ -94,7 +94,7 @@ func (r *resyncer) lastKnownSummary(id ident.TopicPartition) replica.Summary {
 		epochs, end := old.Epochs()
 		return replica.Summary{Epochs: epochs, Start: old.LogStart(), End: end, HighWatermark: old.HighWatermark()}
 	}
-	st, _ := r.storage.checkpointer.State(id.TopicID, id.Partition)
+	st, _ := r.storage.Checkpointer().State(id.TopicID, id.Partition)
 	return replica.Summary{Epochs: st.Epochs, Start: st.LogStart, End: st.End, HighWatermark: st.HighWatermark}
 }
 
@@ -103,18 +103,18 @@ func (r *resyncer) lastKnownSummary(id ident.TopicPartition) replica.Summary {
 func (r *resyncer) copyFromLeader(
 	ctx context.Context, task resyncTask, fromScratch bool,
 ) (restored restoredLog, err error) {
-	stream, err := r.replication.manager.OpenResyncStream(ctx, task.id, task.Leader, task.LeaderEpoch)
+	stream, err := r.replication.Manager().OpenResyncStream(ctx, task.id, task.Leader, task.LeaderEpoch)
 	if err != nil {
 		return restored, err
 	}
 	defer stream.Close()
 	defer r.offline.invalidateScan(task.id)
-	checkpointed, _ := r.storage.checkpointer.State(task.id.TopicID, task.id.Partition)
+	checkpointed, _ := r.storage.Checkpointer().State(task.id.TopicID, task.id.Partition)
 	o := rebuild.ResyncOptions{
 		Leader: stream, Epoch: task.LeaderEpoch, Segments: checkpointed.Segments, FromScratch: fromScratch,
 		Quarantine: r.dir.Quarantine,
 	}
-	restored.state, restored.result, err = rebuild.ResyncFromLeader(r.storage.env.RebuildEnv(), task.identity(),
+	restored.state, restored.result, err = rebuild.ResyncFromLeader(r.storage.LogEnv().RebuildEnv(), task.identity(),
 		r.logConfig(task), o)
 	return restored, err
 }
@@ -124,7 +124,7 @@ func (r *resyncer) copyFromLeader(
 func (r *resyncer) restoreAsLeader(
 	ctx context.Context, task resyncTask, h *resyncHistory, others []replica.Summary,
 ) (restoredLog, error) {
-	manager, id, epoch := r.replication.manager, task.id, task.LeaderEpoch
+	manager, id, epoch := r.replication.Manager(), task.id, task.LeaderEpoch
 	// Another ISR member that is intact and has every record known to be committed can lead at once, which is faster
 	// than a rebuild.
 	committed := r.lastKnownSummary(id).HighWatermark
@@ -217,7 +217,7 @@ func (r *resyncer) rebuildLog(
 		if s.Node == r.nodeID {
 			c.Local = r.offline.scanned(task.id)
 		} else {
-			stream, err := r.replication.manager.OpenResyncStream(ctx, task.id, s.Node, task.LeaderEpoch)
+			stream, err := r.replication.Manager().OpenResyncStream(ctx, task.id, s.Node, task.LeaderEpoch)
 			if err != nil {
 				return restored, err
 			}
@@ -229,7 +229,7 @@ func (r *resyncer) rebuildLog(
 	// A replica that has more in common with the target is less likely to hold records that were never committed.
 	slices.SortStableFunc(o.Replicas, func(x, y salvage.Source) int { return cmp.Compare(y.End, x.End) })
 	o.Quarantine = r.dir.Quarantine
-	restored.state, restored.result, err = rebuild.FromReplicas(r.storage.env.RebuildEnv(), task.identity(),
+	restored.state, restored.result, err = rebuild.FromReplicas(r.storage.LogEnv().RebuildEnv(), task.identity(),
 		r.logConfig(task), o)
 	if gap := (*rebuild.GapError)(nil); !errors.As(err, &gap) { // after a gap the old files are unchanged
 		r.offline.invalidateScan(task.id)
@@ -258,7 +258,7 @@ func (r *resyncer) reportGap(task resyncTask, h *resyncHistory, absent []int32) 
 		blocked.Obstacle = replica.MissingMarker
 		blocked.Reason += "; the lost offsets are too few for the markers that would abort those transactions"
 	}
-	if r.replication.manager.Block(blocked) {
+	if r.replication.Manager().Block(blocked) {
 		r.incidents.report(partition.Incident{
 			Class: "partition-stopped", Partition: task.name, Next: statusCommand,
 			Message: fmt.Sprintf("partition %s is offline: %s", task.name, blocked.Reason),
@@ -276,7 +276,7 @@ func (r *resyncer) reportOfflineLeader(task resyncTask, h *resyncHistory, leader
 		"partition", task.name, "leader", task.Leader)
 	r.incidents.append(datadir.Incident{
 		Class: datadir.Offline, Topic: task.topic.Name, TopicID: fmt.Sprintf("%x", task.id.TopicID),
-		Partition: task.id.Partition, Reason: datadir.ReasonLeaderOffline, FirstLSN: uint64(r.storage.wal.Synced()),
+		Partition: task.id.Partition, Reason: datadir.ReasonLeaderOffline, FirstLSN: uint64(r.storage.WAL().Synced()),
 		Next: statusCommand,
 		Message: fmt.Sprintf("partition %s waits for its leader, node %d, which is damaged too", task.name,
 			task.Leader),

@@ -16,12 +16,12 @@ const (
 // runScrubber verifies the checksums of all replicated partitions, after startup and then once a day, until the node
 // closes. It finds corruption in data that no client reads, while the other replicas can still repair it.
 func (r *resyncer) runScrubber() {
-	if r.replication.manager == nil {
+	if r.replication.Manager() == nil {
 		return
 	}
 	for wait := resyncInterval; r.life.sleep(wait); {
 		// The short interval applies until the node is ready, so that the first pass follows soon after startup.
-		if !r.life.ready.Load() {
+		if !r.life.isReady() {
 			continue
 		}
 		wait = scrubInterval
@@ -37,7 +37,7 @@ func (r *resyncer) runScrubber() {
 			case errors.As(err, &corruption):
 				damaged++
 				r.logs.markDamaged(l, err)
-			case r.life.draining.Err() != nil:
+			case r.life.Draining().Err() != nil:
 				return
 			case err != nil:
 				r.logger.Warn("cannot verify the checksums of a partition", "partition", l.Name(), "error", err)
@@ -51,8 +51,8 @@ func (r *resyncer) runScrubber() {
 // throttleScrub limits the scrubber to scrubBytesPerSecond.
 func (r *resyncer) throttleScrub(bytes int) error {
 	select {
-	case <-r.life.draining.Done():
-		return r.life.draining.Err()
+	case <-r.life.Draining().Done():
+		return r.life.Draining().Err()
 	case <-time.After(time.Duration(bytes) * time.Second / scrubBytesPerSecond):
 		return nil
 	}

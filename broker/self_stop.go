@@ -3,15 +3,12 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"sync"
 	"syscall"
 
 	"chronik.dev/chronik/broker/cluster/consensus"
-	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
-	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
@@ -68,67 +65,4 @@ func (b *Broker) reportStop(ctx context.Context, cause error) {
 		wg.Go(func() { _, _, _ = b.network.Probe(ctx, address, request) })
 	}
 	wg.Wait()
-}
-
-// checkDiverged rejects a startup after the node has found that the cluster's leader lacks committed metadata. A later
-// process might not find that again: a snapshot from that leader would replace the metadata without a comparison.
-func (g *directoryGuard) checkDiverged() error {
-	stop := g.dir.OpenStop()
-	if !stop.IsDivergenceOf(g.dir.Identity().MemberID, g.meta.recoveryEpoch()) {
-		return nil
-	}
-	return &recordedDivergence{stop.Message}
-}
-
-// recordedDivergence is consensus.ErrDiverged with the message of an earlier process.
-type recordedDivergence struct{ message string }
-
-func (e *recordedDivergence) Error() string { return e.message }
-func (e *recordedDivergence) Unwrap() error { return consensus.ErrDiverged }
-
-// adviseOnDivergence adds the next step to consensus.ErrDiverged.
-func (e *nodeEnv) adviseOnDivergence(err error) error {
-	return fmt.Errorf("%w; keep this data directory, which may be the only one with some acknowledged records, and "+
-		"run: chronik doctor %s", err, advice.Quote(e.absoluteDataDir()))
-}
-
-// peerStops holds the notices of the other nodes that have stopped themselves. The zero value is empty.
-type peerStops struct {
-	mu     sync.Mutex
-	byNode map[int32]*peerpb.Stop
-}
-
-// observe stores the notice in a heartbeat. A heartbeat without one shows that the node runs again.
-func (s *peerStops) observe(image *metadata.Image, from peer.Node, stop *peerpb.Stop) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if stop == nil || image.Brokers[from.ID] == nil {
-		delete(s.byNode, from.ID)
-		return
-	}
-	if s.byNode == nil {
-		s.byNode = map[int32]*peerpb.Stop{}
-	}
-	s.byNode[from.ID] = stop
-}
-
-// conditions returns a condition for each stopped node that is still registered.
-func (s *peerStops) conditions(image *metadata.Image) (all []condition.Condition) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for node, stop := range s.byNode {
-		if image.Brokers[node] == nil {
-			continue
-		}
-		c := condition.Condition{
-			Kind: condition.NodeStopped, Level: condition.Critical, Node: condition.ClusterWide, Count: 1,
-			Stopped: []int32{node}, Text: fmt.Sprintf("node %d has stopped itself: %s", node, stop.GetMessage()),
-			Next: fmt.Sprintf("on node %d: %s", node, stop.GetNext()),
-		}
-		if stop.GetReason() == datadir.ReasonDiverged {
-			c.Kind = condition.NodeDiverged
-		}
-		all = append(all, c)
-	}
-	return all
 }

@@ -193,7 +193,7 @@ func TestRestoreLeavesRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	leaveFree(disk, b.space.lowBelow+6<<20)
+	leaveFree(disk, b.space.LowBelow()+6<<20)
 	plan := b.beginRestore(t, args)
 	if room, _ := b.checkRestoreRoom(t.Context(), plan.Needs, false); room.Shortage == "" {
 		t.Errorf("%v fits", plan.Needs)
@@ -216,7 +216,7 @@ func TestRestoreLeavesRoom(t *testing.T) {
 	if err := b.storage.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree(disk, b.space.lowBelow-500_000)
+	leaveFree(disk, b.space.LowBelow()-500_000)
 	testenv.Eventually(t, "space to be freed", func() bool { return !b.space.isLow() })
 	if names := b.trashNames(); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
 		t.Errorf("the trash has %v of %d hidden topics", names, len(b.Image().HiddenTopics))

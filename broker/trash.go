@@ -25,8 +25,6 @@ const (
 	trashAgeStep = 5 * time.Minute
 	// minTrashPartitions is how many partitions the trash holds even if the cluster has never had as many.
 	minTrashPartitions = 1000
-	// retentionPause is how long retention and offset expiry leave a topic alone after it was undeleted or restored.
-	retentionPause = 24 * time.Hour
 	// lostPartitionReason explains hasLostPartition.
 	lostPartitionReason = "all nodes with a replica of one of its partitions were removed"
 )
@@ -49,30 +47,25 @@ type trash struct {
 	seen map[[16]byte]seenAge
 }
 
+// newTrash creates the trash of a node. backup is nil if the node has no archive.
+func newTrash(p *sharedParts, backup *archiver.Archiver) *trash {
+	return &trash{
+		nodeEnv:   p.nodeEnv,
+		life:      p.life,
+		meta:      p.meta,
+		logs:      p.logs,
+		storage:   p.storage,
+		space:     p.space,
+		incidents: p.incidents,
+		archiver:  backup,
+		seen:      map[[16]byte]seenAge{},
+	}
+}
+
 // seenAge is the committed state of a topic in the trash, and when this node first saw it.
 type seenAge struct {
 	hidden metadata.Hidden
 	at     time.Time
-}
-
-// undeleteMs returns chronik.undelete.ms of a topic, or the cluster's value for an empty name.
-func (m *metaClient) undeleteMs(topic string, overrides map[string]string) int64 {
-	image := m.Image()
-	if image.Features[metadata.BackupVersion] == 0 {
-		return 0
-	}
-	return m.Config().UndeleteMs(topic, overrides, image.InitialFormat < metapb.BackupFormat)
-}
-
-// isHidden reports whether a topic is in the trash or is being restored. Its logs are neither cleaned nor listed.
-func (m *metaClient) isHidden(id [16]byte) bool {
-	t := m.Image().TopicsByID[id]
-	return t != nil && t.Hidden != nil
-}
-
-// isRecentlyRevealed reports whether a topic was undeleted or restored less than retentionPause ago.
-func isRecentlyRevealed(t *metadata.Topic, nowMs int64) bool {
-	return t != nil && t.RevealedMS != 0 && nowMs < t.RevealedMS+retentionPause.Milliseconds()
 }
 
 // ageMs returns how long the cluster has run since a topic went to the trash.
@@ -105,15 +98,15 @@ func (tr *trash) run() {
 	defer ticker.Stop()
 	for {
 		select {
-		case <-tr.life.quit:
+		case <-tr.life.Quit():
 			return
 		case <-ticker.C:
-		case <-tr.space.becameLow:
+		case <-tr.space.BecameLow():
 		}
 		if !tr.life.isServing() {
 			continue
 		}
-		if err := tr.round(time.Now()); err != nil && tr.life.draining.Err() == nil {
+		if err := tr.round(time.Now()); err != nil && tr.life.Draining().Err() == nil {
 			tr.incidents.warnOnce("cannot purge the trash; retrying", err.Error(), statusCommand)
 		}
 	}
@@ -121,7 +114,7 @@ func (tr *trash) run() {
 
 // round purges what is due. Every node watches its own disk, and the active controller does the rest.
 func (tr *trash) round(now time.Time) error {
-	ctx, cancel := context.WithTimeout(tr.life.draining, reconcileTimeout)
+	ctx, cancel := context.WithTimeout(tr.life.Draining(), reconcileTimeout)
 	defer cancel()
 	if err := tr.freeDiskSpace(ctx); err != nil {
 		return err
@@ -140,7 +133,7 @@ func (tr *trash) round(now time.Time) error {
 		tr.ageMs(t, now)
 		partitions += len(t.Partitions)
 	}
-	if status := tr.meta.raft.Status(); status.Leader != status.MemberID {
+	if status := tr.meta.Raft().Status(); status.Leader != status.MemberID {
 		return nil
 	}
 	limit, aged := trashPartitionLimit(image), []*metapb.TrashAge(nil)
@@ -196,7 +189,7 @@ func (tr *trash) freeDiskSpace(ctx context.Context) error {
 			continue
 		}
 		// The files of a dropped partition stay until the next checkpoint, and may be all the space that is needed.
-		if tr.storage.checkpointer.HasPendingDeletes() {
+		if tr.storage.Checkpointer().HasPendingDeletes() {
 			if err := tr.storage.checkpoint(); err != nil && !errors.Is(err, partition.ErrNoSpace) {
 				tr.life.fail(err)
 				return err

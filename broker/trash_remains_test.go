@@ -62,7 +62,7 @@ func TestReplacementNeedsTheTrash(t *testing.T) {
 	if r := b.mustPreview(t, operation.Replace, "t"); r.KeepMS == 0 {
 		t.Errorf("the settings keep a replaced topic out of the trash: %+v", r)
 	}
-	leaveFree(disk, b.space.lowBelow-1<<20)
+	leaveFree(disk, b.space.LowBelow()-1<<20)
 	if _, err := b.restoreTopic(t.Context(), args, true); !hasCode(err, kerr.PolicyViolation) {
 		t.Errorf("a restore on a low disk: %v", err)
 	}

@@ -65,7 +65,7 @@ func (b *Broker) checkRecords(t *testing.T, want map[[16]byte]int64) {
 			t.Fatal(err)
 		}
 	}
-	if moved := b.storage.report.Moved; len(moved) > 0 {
+	if moved := b.storage.Report().Moved; len(moved) > 0 {
 		t.Fatalf("recovery moved %+v", moved)
 	}
 }
@@ -140,7 +140,7 @@ func TestTrashExpiry(t *testing.T) {
 	// To this node, a deletion by a node whose clock is a year slow looks like a jump of its own clock.
 	id := b.Image().Topics["t"].ID
 	yearAgo := time.Now().AddDate(-1, 0, 0).UnixMilli()
-	command, _ := b.proposer.Encode(yearAgo, b.trash.deletionCommand(b.Image().Topics["t"]))
+	command, _ := b.encode(yearAgo, b.trash.deletionCommand(b.Image().Topics["t"]))
 	if r, err := b.proposeWithRetry(t.Context(), command); err != nil || r.Err != nil {
 		t.Fatal(err, r.Err)
 	}
@@ -193,14 +193,14 @@ func TestTrashGivesWayOnALowDisk(t *testing.T) {
 	if err := b.storage.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree(mem, b.space.lowBelow-300_000)
+	leaveFree(mem, b.space.LowBelow()-300_000)
 	testenv.Eventually(t, "space to be freed", func() bool {
 		return !b.space.isLow() && b.Stats().Incidents["trash-purged"] > 0
 	})
 	if names := b.trashNames(); !slices.Equal(names, []string{"newest"}) || b.Stats().DiskFull {
 		t.Errorf("the trash has %v", names)
 	}
-	leaveFree(mem, b.space.reserve/2)
+	leaveFree(mem, b.space.Reserve()/2)
 	if r := b.trash.remainsOf(b.Image().Topics["live"], operation.Deletion{}); !strings.Contains(r.Reason, "no room") {
 		t.Errorf("preview on a full disk: %+v", r)
 	}

@@ -38,6 +38,20 @@ type txnRouter struct {
 	trashIndex  atomic.Pointer[trashIndex] // a cache
 }
 
+// newTxnRouter creates the router for the given coordinators.
+func newTxnRouter(p *sharedParts, coords *coordinators) *txnRouter {
+	return &txnRouter{
+		nodeEnv:      p.nodeEnv,
+		life:         p.life,
+		meta:         p.meta,
+		logs:         p.logs,
+		incidents:    p.incidents,
+		leaders:      coords.leaders,
+		registrar:    coords.registrar,
+		coordinators: coords,
+	}
+}
+
 // producerIDBlockSize is how many producer IDs one Raft command reserves, as in Apache Kafka (KIP-730).
 const producerIDBlockSize = 1000
 
@@ -117,7 +131,7 @@ func (r *txnRouter) AddPartitionsToTxn(req coordinator.AddPartitionsRequest, don
 
 // addPartitionsRemotely sends the request, as an Enlist RPC, to the coordinator on another node.
 func (r *txnRouter) addPartitionsRemotely(node int32, req coordinator.AddPartitionsRequest) txn.Code {
-	ctx, cancel := context.WithTimeout(r.life.draining, txnCallTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
 	defer cancel()
 	response, err := r.network.Enlist(ctx, node, &peerpb.EnlistRequest{
 		TransactionalId: req.ID, ProducerId: req.Producer.ID, ProducerEpoch: int32(req.Epoch), Verify: req.VerifyOnly,
@@ -137,7 +151,7 @@ func (r *txnRouter) handleAddPartitions(
 	ctx context.Context, req *peerpb.EnlistRequest,
 ) (*peerpb.EnlistResponse, error) {
 	// The peer handler serves before recovery has created the coordinators.
-	if !r.life.ready.Load() {
+	if !r.life.isReady() {
 		return &peerpb.EnlistResponse{Code: int32(kerr.CoordinatorNotAvailable.Code)}, nil
 	}
 	if req.GetTransactionalId() == "" {
@@ -206,7 +220,7 @@ func (r *txnRouter) routeMarkers(m coordinator.Markers, done func(remaining []tx
 // leaderlessCodes returns the marker results of partitions without a known leader: success for a partition that was
 // deleted, once the trash has its marker, and LEADER_NOT_AVAILABLE for one that waits for a leader.
 func (r *txnRouter) leaderlessCodes(m coordinator.Markers) []int16 {
-	ctx, cancel := context.WithTimeout(r.life.draining, txnCallTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
 	defer cancel()
 	err := r.meta.SyncMetadata(ctx) // with stale metadata, a new partition would look like a deleted one
 	codes := make([]int16, len(m.Partitions))
@@ -226,7 +240,7 @@ func (r *txnRouter) leaderlessCodes(m coordinator.Markers) []int16 {
 
 // writeMarkersRemote has another node write markers, and returns an error code for each partition.
 func (r *txnRouter) writeMarkersRemote(node int32, m coordinator.Markers) []int16 {
-	ctx, cancel := context.WithTimeout(r.life.draining, 2*txnCallTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), 2*txnCallTimeout)
 	defer cancel()
 	codes := make([]int16, len(m.Partitions))
 	response, err := r.network.Mark(ctx, node, &peerpb.MarkRequest{Marks: []*peerpb.Mark{{
@@ -287,7 +301,7 @@ func (r *txnRouter) WriteMarkers(m coordinator.Markers, done func(codes []int16)
 				codes[i] = AsError(err).Code
 			case p.Topic == metadata.OffsetsTopic:
 				// The marker also decides the offsets that the transaction has committed for groups.
-				r.coordinators.groups.ApplyMarker(p.Index, m.Producer.ID, a.Base, m.Commit)
+				r.coordinators.Groups().ApplyMarker(p.Index, m.Producer.ID, a.Base, m.Commit)
 			}
 			trashed := r.trashedPartitions(p)
 			if len(trashed) == 0 || (codes[i] != 0 && codes[i] != kerr.InvalidProducerEpoch.Code) {

@@ -40,7 +40,7 @@ func (r *txnRouter) runFedTransactionAborts() {
 				return
 			}
 		}
-		if r.meta.rounds.awaitNext(r.life.alive, round) != nil {
+		if r.meta.rounds.awaitNext(r.life.Alive(), round) != nil {
 			return
 		}
 	}

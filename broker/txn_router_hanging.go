@@ -95,7 +95,7 @@ func (r *txnRouter) isOrphanTxn(producerID int64, tp txn.Partition) bool {
 // isUnknownAt reports whether a node confirms that the given partitions of __transaction_state, which it leads, have no
 // transaction of a producer in tp.
 func (r *txnRouter) isUnknownAt(node int32, statePartitions []int32, producerID int64, tp txn.Partition) bool {
-	ctx, cancel := context.WithTimeout(r.life.draining, txnCallTimeout)
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
 	defer cancel()
 	if node == r.nodeID {
 		return r.lookUpTxn(ctx, statePartitions, producerID, tp) == kerr.TransactionalIDNotFound.Code

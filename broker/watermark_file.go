@@ -20,6 +20,15 @@ type watermarkFile struct {
 	logs *logTable
 }
 
+// newWatermarkFile creates the keeper of the file.
+func newWatermarkFile(p *sharedParts) *watermarkFile {
+	return &watermarkFile{
+		nodeEnv: p.nodeEnv,
+		life:    p.life,
+		logs:    p.logs,
+	}
+}
+
 // run keeps the file up to date until the node closes.
 func (f *watermarkFile) run() {
 	if !f.isClustered() {
@@ -27,7 +36,7 @@ func (f *watermarkFile) run() {
 	}
 	var written, current []datadir.Watermark
 	for f.life.sleep(watermarkInterval) {
-		if !f.life.ready.Load() {
+		if !f.life.isReady() {
 			continue // the logs have not adopted the values in the file yet
 		}
 		current = current[:0]

@@ -1,0 +1,43 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+
+	"chronik.dev/chronik/broker/operation"
+)
+
+// AwaitRestore returns when the cluster is not being restored, and this node serves its partitions. The caller must not
+// admit clients before that. Call it after SetListeners.
+func (b *Broker) AwaitRestore(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(b.lifecycle.Alive(), cancel)()
+	var err error
+	for round := b.rounds.latest(); err == nil && b.Image().Restore != nil; round = b.rounds.latest() {
+		err = b.rounds.awaitNext(ctx, round)
+	}
+	if err == nil {
+		err = b.awaitReconciled(ctx)
+	}
+	switch {
+	case b.Err() != nil:
+		return b.Err()
+	case err != nil && ctx.Err() != nil:
+		return fmt.Errorf("the restore is not complete, and continues at the next startup: %w", ctx.Err())
+	}
+	return err
+}
+
+// RestoreProgress returns the progress of the restore of the cluster.
+func (b *Broker) RestoreProgress() RestoreProgress { return b.restorer.clusterProgress() }
+
+// checkRestoreRoom implements the operation check-room.
+func (b *Broker) checkRestoreRoom(_ context.Context, needs operation.Needs, _ bool) (room operation.Room, _ error) {
+	if bytes, hasReplica := needs.NodeBytes[b.nodeID]; hasReplica {
+		if err := b.restorer.admitTopic(bytes, nil); err != nil {
+			room.Shortage = fmt.Sprintf("node %d: %v", b.nodeID, err)
+		}
+	}
+	return room, nil
+}

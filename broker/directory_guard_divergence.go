@@ -1,0 +1,31 @@
+package broker
+
+import (
+	"fmt"
+
+	"chronik.dev/chronik/broker/cluster/consensus"
+	"chronik.dev/chronik/internal/advice"
+)
+
+// checkDiverged rejects a startup after the node has found that the cluster's leader lacks committed metadata. A later
+// process might not find that again: a snapshot from that leader would replace the metadata without a comparison.
+func (g *directoryGuard) checkDiverged() error {
+	stop := g.dir.OpenStop()
+	if !stop.IsDivergenceOf(g.dir.Identity().MemberID, g.meta.recoveryEpoch()) {
+		return nil
+	}
+	return &recordedDivergence{stop.Message}
+}
+
+// recordedDivergence is consensus.ErrDiverged with the message of an earlier process.
+type recordedDivergence struct{ message string }
+
+func (e *recordedDivergence) Error() string { return e.message }
+
+func (e *recordedDivergence) Unwrap() error { return consensus.ErrDiverged }
+
+// adviseOnDivergence adds the next step to consensus.ErrDiverged.
+func (g *directoryGuard) adviseOnDivergence(err error) error {
+	return fmt.Errorf("%w; keep this data directory, which may be the only one with some acknowledged records, and "+
+		"run: chronik doctor %s", err, advice.Quote(g.absoluteDataDir()))
+}
