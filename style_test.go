@@ -26,7 +26,6 @@ const (
 
 // largePackages may exceed maxPackageLines.
 var largePackages = map[string]string{
-	"broker":                   "the parts of a node share its startup and shutdown order",
 	"broker/kafka":             "one file for each API of the protocol",
 	"broker/storage/partition": "every file works on the state and the locks of one Log",
 	"repair":                   "every operation works on the unexported state of one Draft",

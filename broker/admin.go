@@ -5,18 +5,21 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/archive/trash"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 )
 
 // Admin implements the operations that change the cluster metadata on behalf of clients. Each one validates a request
 // against the metadata, commits a command, and waits until this node's partitions match the result. They work on any
 // node. Admin has no state of its own, and its methods are methods of Broker.
 type Admin struct {
-	*nodeEnv
-	meta        *metaClient
-	replication *replication
-	trash       *trash
+	env         *node.Env
+	meta        *node.MetaClient
+	replication *serving.Replication
+	trash       *trash.Trash
 }
 
 // FeatureUpdate requests a level for a feature of the cluster. Level 0 disables the feature.
@@ -47,7 +50,7 @@ func (a *Admin) UpdateFeatures(ctx context.Context, updates []FeatureUpdate, val
 	format := metadata.RequiredFormat(command)
 	for _, r := range image.Brokers {
 		if len(command.Features) > 0 && r.Format < format {
-			return errorf(kerr.InvalidUpdateVersion,
+			return node.Errorf(kerr.InvalidUpdateVersion,
 				"%s needs a newer release than broker %d runs: upgrade it first, or unregister it if it is gone",
 				command.Features[0].Name, r.NodeID)
 		}
@@ -57,15 +60,15 @@ func (a *Admin) UpdateFeatures(ctx context.Context, updates []FeatureUpdate, val
 	}
 	// The format is raised by a separate command, which must be applied before the command that needs it.
 	if format > image.Format {
-		if _, err := a.meta.commitAndReconcile(ctx, &metapb.RaiseFormat{Format: format}); err != nil {
+		if _, err := a.meta.CommitAndReconcile(ctx, &metapb.RaiseFormat{Format: format}); err != nil {
 			return err
 		}
 	}
-	if _, err := a.meta.commitAndReconcile(ctx, command); err != nil {
+	if _, err := a.meta.CommitAndReconcile(ctx, command); err != nil {
 		return err
 	}
 	for _, f := range command.Features {
-		a.logger.Info("feature finalized", "feature", f.Name, "feature_level", f.Level)
+		a.env.Logger.Info("feature finalized", "feature", f.Name, "feature_level", f.Level)
 	}
 	return nil
 }
@@ -73,7 +76,7 @@ func (a *Admin) UpdateFeatures(ctx context.Context, updates []FeatureUpdate, val
 // checkFeatureUpdate rejects a level that this release does not support, and one that contradicts u.Downgrade.
 func checkFeatureUpdate(image *metadata.Image, u FeatureUpdate) error {
 	reject := func(format string, args ...any) error {
-		return errorf(kerr.InvalidUpdateVersion, "feature "+format, append([]any{u.Name}, args...)...)
+		return node.Errorf(kerr.InvalidUpdateVersion, "feature "+format, append([]any{u.Name}, args...)...)
 	}
 	supported, ok := metadata.LookupFeature(u.Name)
 	current := image.Features[u.Name]

@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 )
 
 // Resource types of the configuration APIs, with Kafka's numbers. Topics, brokers and groups can be altered; the others
@@ -38,7 +39,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, resource int8, name string, op
 	case TopicResource:
 		t, exists := meta.Image().Topics[name]
 		if !exists {
-			return errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", name)
+			return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", name)
 		}
 		command.Resource = &metapb.AlterConfigs_TopicId{TopicId: t.ID[:]}
 		sets, command.Deletes, err = meta.Config().AlterTopic(t.Configs, t.Internal, ops)
@@ -48,7 +49,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, resource int8, name string, op
 			return parseErr
 		}
 		command.Resource = &metapb.AlterConfigs_Broker{Broker: id}
-		if id == a.nodeID {
+		if id == a.env.NodeID {
 			ops = meta.Config().WithoutUnchanged(ops)
 		}
 		sets, command.Deletes, err = meta.Config().AlterBroker(meta.Image().BrokerConfigs[id], ops)
@@ -58,31 +59,31 @@ func (a *Admin) AlterConfigs(ctx context.Context, resource int8, name string, op
 	case GroupResource:
 		switch {
 		case name == "":
-			return errorf(kerr.InvalidRequest, "a group needs a name")
+			return node.Errorf(kerr.InvalidRequest, "a group needs a name")
 		case meta.Image().Format < metapb.FeatureFormat:
-			return errorf(kerr.InvalidRequest,
+			return node.Errorf(kerr.InvalidRequest,
 				"groups have no settings before group.version is finalized: chronik cluster finalize")
 		}
 		command.Resource = &metapb.AlterConfigs_Group{Group: name}
 		sets, command.Deletes, err = meta.Config().AlterGroup(meta.Image().GroupConfigs[name], ops)
 	default:
-		return errorf(kerr.InvalidRequest, "the configuration of resource type %d cannot be altered; "+
+		return node.Errorf(kerr.InvalidRequest, "the configuration of resource type %d cannot be altered; "+
 			"only types 2 (topic), 4 (broker) and 32 (group) can", resource)
 	}
 	if err != nil {
-		return configError(err)
+		return node.ConfigError(err)
 	}
 	if validateOnly || len(sets)+len(command.Deletes) == 0 {
 		return nil
 	}
 	command.Sets = metadata.EncodeConfigs(sets)
 	slices.Sort(command.Deletes)
-	if _, err = meta.commitAndReconcile(ctx, command); err != nil {
-		return asErrorOrNil(err)
+	if _, err = meta.CommitAndReconcile(ctx, command); err != nil {
+		return node.AsErrorOrNil(err)
 	}
 	for _, set := range command.Sets {
 		if resource == BrokerResource && config.IneffectiveKey(set.Key) != nil {
-			a.logger.Warn("a setting of Apache Kafka was stored, but has no effect", "key", set.Key)
+			a.env.Logger.Warn("a setting of Apache Kafka was stored, but has no effect", "key", set.Key)
 		}
 	}
 	return nil
@@ -123,7 +124,7 @@ func (a *Admin) DescribeConfigs(resource int8, name string) ([]config.Entry, err
 	case TopicResource:
 		t, exists := meta.Image().Topics[name]
 		if !exists {
-			return nil, errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", name)
+			return nil, node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", name)
 		}
 		return meta.Config().TopicEntries(t.Configs), nil
 	case BrokerResource:
@@ -137,20 +138,20 @@ func (a *Admin) DescribeConfigs(resource int8, name string) ([]config.Entry, err
 		return meta.Config().BrokerEntries(), nil
 	}
 	if name == "" {
-		return nil, errorf(kerr.InvalidRequest, "a resource of type %d needs a name", resource)
+		return nil, node.Errorf(kerr.InvalidRequest, "a resource of type %d needs a name", resource)
 	}
 	switch resource {
 	case LoggerResource:
 		if _, err := a.parseBrokerResource(name); err != nil {
 			return nil, err
 		}
-		return []config.Entry{config.LoggerEntry(a.logger)}, nil
+		return []config.Entry{config.LoggerEntry(a.env.Logger)}, nil
 	case GroupResource:
 		return meta.Config().GroupEntries(meta.Image().GroupConfigs[name]), nil
 	case MetricsResource:
 		return config.MetricsEntries(), nil
 	}
-	return nil, errorf(kerr.InvalidRequest, "resource type %d has no configuration here", resource)
+	return nil, node.Errorf(kerr.InvalidRequest, "resource type %d has no configuration here", resource)
 }
 
 // parseBrokerResource parses the name of a broker resource: the ID of this node, or "" for all brokers.
@@ -159,8 +160,8 @@ func (a *Admin) parseBrokerResource(name string) (int32, error) {
 		return metadata.DefaultBroker, nil
 	}
 	id, err := strconv.ParseInt(name, 10, 32)
-	if err != nil || int32(id) != a.nodeID {
-		return 0, errorf(kerr.InvalidRequest, "broker %q is unknown; this is broker %d", name, a.nodeID)
+	if err != nil || int32(id) != a.env.NodeID {
+		return 0, node.Errorf(kerr.InvalidRequest, "broker %q is unknown; this is broker %d", name, a.env.NodeID)
 	}
 	return int32(id), nil
 }

@@ -9,31 +9,32 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 )
 
 // isLogDir reports whether a path names this node's log directory, as DescribeLogDirs or log.dirs does.
 func (a *Admin) isLogDir(path string) bool {
-	data := a.absoluteDataDir()
+	data := a.env.AbsoluteDataDir()
 	return slices.Contains([]string{
-		data, filepath.Join(data, datadir.TopicsDir), a.dir.Path(), a.dir.Path(datadir.TopicsDir),
+		data, filepath.Join(data, datadir.TopicsDir), a.env.Dir.Path(), a.env.Dir.Path(datadir.TopicsDir),
 	}, filepath.Clean(path))
 }
 
 // CheckReplicaLogDir returns nil if this node has a replica of a partition, and keeps it in the given directory.
-func (a *Admin) CheckReplicaLogDir(tp TopicPartition, dir string) error {
+func (a *Admin) CheckReplicaLogDir(tp node.TopicPartition, dir string) error {
 	if !a.isLogDir(dir) {
-		return errorf(kerr.LogDirNotFound, "%q is not the log directory of broker %d", dir, a.nodeID)
+		return node.Errorf(kerr.LogDirNotFound, "%q is not the log directory of broker %d", dir, a.env.NodeID)
 	}
-	_, p, err := findPartition(a.meta.Image(), tp)
-	if err == nil && !slices.Contains(p.Replicas, a.nodeID) {
-		return errorf(kerr.ReplicaNotAvailable, "broker %d has no replica of %s", a.nodeID, tp.name())
+	_, p, err := node.FindPartition(a.meta.Image(), tp)
+	if err == nil && !slices.Contains(p.Replicas, a.env.NodeID) {
+		return node.Errorf(kerr.ReplicaNotAvailable, "broker %d has no replica of %s", a.env.NodeID, tp.Name())
 	}
 	return err
 }
 
 // IsCordoned reports whether this node gets no new replicas.
-func (a *Admin) IsCordoned() bool { return a.meta.Image().IsCordoned(a.nodeID) }
+func (a *Admin) IsCordoned() bool { return a.meta.Image().IsCordoned(a.env.NodeID) }
 
 // checkCordonedLogDirs validates a new value of cordoned.log.dirs for a node. Any value that is not empty cordons the
 // node, so a path must be its one log directory. Only that node itself knows the path.
@@ -50,7 +51,7 @@ func (a *Admin) checkCordonedLogDirs(node int32, value string) error {
 		return nil
 	}
 	for dir := range strings.SplitSeq(value, ",") {
-		if node != a.nodeID || !a.isLogDir(strings.TrimSpace(dir)) {
+		if node != a.env.NodeID || !a.isLogDir(strings.TrimSpace(dir)) {
 			return reject("is not the log directory of this broker; write * to cordon it")
 		}
 	}

@@ -10,12 +10,13 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/internal/ident"
 )
 
 // Reassignment requests new replicas for a partition.
 type Reassignment struct {
-	TopicPartition
+	node.TopicPartition
 	Replicas []int32 // the preferred leader first; nil cancels the reassignment in progress
 	SameSize bool    // reject a change of the replication factor
 }
@@ -31,10 +32,10 @@ func (a *Admin) Reassign(ctx context.Context, list []Reassignment) []error {
 		return slices.Repeat([]error{err}, len(list))
 	}
 	image, errs := a.meta.Image(), make([]error, len(list))
-	command := &metapb.AssignReplicas{MinIsr: a.meta.defaultMinISR()}
+	command := &metapb.AssignReplicas{MinIsr: a.meta.DefaultMinISR()}
 	var positions []int // in list, of the partitions in command
 	for i, r := range list {
-		t, p, err := findPartition(image, r.TopicPartition)
+		t, p, err := node.FindPartition(image, r.TopicPartition)
 		if err != nil {
 			errs[i] = err
 			continue
@@ -50,7 +51,7 @@ func (a *Admin) Reassign(ctx context.Context, list []Reassignment) []error {
 			continue
 		}
 		if r.SameSize && r.Replicas != nil && len(r.Replicas) != p.Established() {
-			errs[i] = errorf(kerr.InvalidReplicationFactor,
+			errs[i] = node.Errorf(kerr.InvalidReplicationFactor,
 				"%s-%d has %d replicas, and the request does not allow a change of the replication factor",
 				r.Topic, r.Partition, p.Established())
 			continue
@@ -65,11 +66,11 @@ func (a *Admin) Reassign(ctx context.Context, list []Reassignment) []error {
 func reassignmentError(r Reassignment, cause error) error {
 	switch {
 	case r.Replicas == nil:
-		return errorf(kerr.NoReassignmentInProgress, "%s-%d: %v", r.Topic, r.Partition, cause)
+		return node.Errorf(kerr.NoReassignmentInProgress, "%s-%d: %v", r.Topic, r.Partition, cause)
 	case len(r.Replicas) == 0:
-		return errorf(kerr.InvalidReplicaAssignment, "%s-%d needs at least one replica", r.Topic, r.Partition)
+		return node.Errorf(kerr.InvalidReplicaAssignment, "%s-%d needs at least one replica", r.Topic, r.Partition)
 	}
-	return errorf(kerr.InvalidReplicaAssignment, "%s-%d: %v", r.Topic, r.Partition, cause)
+	return node.Errorf(kerr.InvalidReplicaAssignment, "%s-%d: %v", r.Topic, r.Partition, cause)
 }
 
 // ElectLeaders runs a preferred or an unclean leader election (KIP-460), and returns one error for each entry of list.
@@ -77,18 +78,18 @@ func reassignmentError(r Reassignment, cause error) error {
 // An unclean election is for a partition whose ISR has no live node. It elects the first live replica, and the records
 // that this replica lacks are lost. For a partition that has a leader, it lets blocked replicas proceed; see
 // BlockedReplicas.
-func (a *Admin) ElectLeaders(ctx context.Context, list []TopicPartition, unclean bool) []error {
+func (a *Admin) ElectLeaders(ctx context.Context, list []node.TopicPartition, unclean bool) []error {
 	image, errs := a.meta.Image(), make([]error, len(list))
-	command := &metapb.ElectLeaders{MinIsr: a.meta.defaultMinISR()}
+	command := &metapb.ElectLeaders{MinIsr: a.meta.DefaultMinISR()}
 	var positions []int // in list, of the partitions in command
 	for i, tp := range list {
-		t, p, err := findPartition(image, tp)
+		t, p, err := node.FindPartition(image, tp)
 		if err != nil {
 			errs[i] = err
 			continue
 		}
 		if unclean && p.Leader >= 0 && a.replication.Manager() != nil {
-			errs[i] = a.replication.acceptLoss(ctx, tp, ident.TopicPartition{TopicID: t.ID, Partition: tp.Partition})
+			errs[i] = a.replication.AcceptLoss(ctx, tp, ident.TopicPartition{TopicID: t.ID, Partition: tp.Partition})
 			continue
 		}
 		node, err := chooseLeader(image, tp, p, unclean)
@@ -104,23 +105,24 @@ func (a *Admin) ElectLeaders(ctx context.Context, list []TopicPartition, unclean
 }
 
 // chooseLeader returns the node that an election makes the leader of a partition.
-func chooseLeader(image *metadata.Image, tp TopicPartition, p *metadata.Partition, unclean bool) (int32, error) {
+func chooseLeader(image *metadata.Image, tp node.TopicPartition, p *metadata.Partition, unclean bool) (int32, error) {
 	if !unclean {
 		preferred := p.Replicas[0]
 		if p.Leader == preferred {
-			return 0, errorf(kerr.ElectionNotNeeded, "%s-%d is led by its preferred replica", tp.Topic, tp.Partition)
+			return 0, node.Errorf(kerr.ElectionNotNeeded, "%s-%d is led by its preferred replica", tp.Topic,
+				tp.Partition)
 		}
 		if err := image.CheckLeader(p, preferred, false); err != nil {
-			return 0, errorf(kerr.PreferredLeaderNotAvailable, "%s-%d: %v", tp.Topic, tp.Partition, err)
+			return 0, node.Errorf(kerr.PreferredLeaderNotAvailable, "%s-%d: %v", tp.Topic, tp.Partition, err)
 		}
 		return preferred, nil
 	}
 	if p.Leader >= 0 {
-		return 0, errorf(kerr.ElectionNotNeeded, "%s-%d has a leader", tp.Topic, tp.Partition)
+		return 0, node.Errorf(kerr.ElectionNotNeeded, "%s-%d has a leader", tp.Topic, tp.Partition)
 	}
 	i := slices.IndexFunc(p.Replicas, func(node int32) bool { return image.CheckLeader(p, node, true) == nil })
 	if i < 0 {
-		return 0, errorf(kerr.EligibleLeadersNotAvailable, "%s-%d: no replica is on a live node", tp.Topic,
+		return 0, node.Errorf(kerr.EligibleLeadersNotAvailable, "%s-%d: no replica is on a live node", tp.Topic,
 			tp.Partition)
 	}
 	return p.Replicas[i], nil
@@ -134,15 +136,15 @@ func (a *Admin) commitPartitionCommand(
 	if len(positions) == 0 {
 		return errs
 	}
-	result, err := a.meta.commitAndReconcile(ctx, command)
+	result, err := a.meta.CommitAndReconcile(ctx, command)
 	for i, position := range positions {
 		switch {
 		case err != nil:
-			errs[position] = AsError(err)
+			errs[position] = node.AsError(err)
 		case slices.Contains(result.Rejected, uint32(i)):
 			// The partition passed the checks against this node's image, but the state machine rejected it when it
 			// applied the command.
-			errs[position] = errorf(kerr.NotController, "the partition changed meanwhile; try again")
+			errs[position] = node.Errorf(kerr.NotController, "the partition changed meanwhile; try again")
 		}
 	}
 	return errs
@@ -152,13 +154,13 @@ func (a *Admin) commitPartitionCommand(
 // last complete replica of a partition.
 func (a *Admin) Unregister(ctx context.Context, nodeID int32) error {
 	if a.meta.Image().Brokers[nodeID] == nil {
-		return errorf(kerr.BrokerIDNotRegistered, "no broker %d is registered", nodeID)
+		return node.Errorf(kerr.BrokerIDNotRegistered, "no broker %d is registered", nodeID)
 	}
-	_, err := a.meta.commitAndReconcile(ctx, &metapb.UnregisterBroker{NodeId: nodeID, MinIsr: a.meta.defaultMinISR()})
+	_, err := a.meta.CommitAndReconcile(ctx, &metapb.UnregisterBroker{NodeId: nodeID, MinIsr: a.meta.DefaultMinISR()})
 	if errors.Is(err, metadata.ErrConflict) {
 		// A conflict normally maps to NOT_CONTROLLER, which clients retry. This one needs an operator, so it gets a
 		// code that is not retriable.
-		return errorf(kerr.InvalidRequest, "%s", AsError(err).Message)
+		return node.Errorf(kerr.InvalidRequest, "%s", node.AsError(err).Message)
 	}
-	return asErrorOrNil(err)
+	return node.AsErrorOrNil(err)
 }

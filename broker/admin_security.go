@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/security/quota"
 )
 
@@ -46,7 +47,7 @@ func (a *Admin) ChangeQuotas(ctx context.Context, changes []QuotaChange) error {
 		q := &metapb.QuotaChange{Entity: c.Entity.Encode(), Deletes: c.Deletes}
 		for key, value := range c.Sets {
 			if err := quota.Check(c.Entity, key, value); err != nil {
-				return errorf(kerr.InvalidRequest, "%v", err)
+				return node.Errorf(kerr.InvalidRequest, "%v", err)
 			}
 			q.Sets = append(q.Sets, &metapb.QuotaValue{Key: key, Value: value})
 		}
@@ -63,8 +64,8 @@ func (a *Admin) commitSecurityCommand(ctx context.Context, command proto.Message
 	if err := a.requireFormat(ctx, metapb.SecurityFormat, subject); err != nil {
 		return err
 	}
-	_, err := a.meta.commitAndReconcile(ctx, command)
-	return asErrorOrNil(err)
+	_, err := a.meta.CommitAndReconcile(ctx, command)
+	return node.AsErrorOrNil(err)
 }
 
 // requireFormat raises the metadata format, if every broker supports the new one. subject is a plural noun for what
@@ -76,11 +77,11 @@ func (a *Admin) requireFormat(ctx context.Context, format uint32, subject string
 	}
 	for _, r := range image.Brokers {
 		if r.Format < format {
-			return errorf(kerr.UnsupportedVersion,
+			return node.Errorf(kerr.UnsupportedVersion,
 				"%s need a newer release than broker %d runs: upgrade it first, or unregister it if it is gone",
 				subject, r.NodeID)
 		}
 	}
-	_, err := a.meta.commitAndReconcile(ctx, &metapb.RaiseFormat{Format: format})
-	return asErrorOrNil(err)
+	_, err := a.meta.CommitAndReconcile(ctx, &metapb.RaiseFormat{Format: format})
+	return node.AsErrorOrNil(err)
 }

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 )
 
 // maxPartitionsPerRequest limits how many partitions of a topic one request may create.
@@ -42,7 +43,7 @@ func (a *Admin) CreateTopics(ctx context.Context, specs []TopicSpec, validateOnl
 	results := make([]TopicResult, len(specs))
 	if err := a.meta.AwaitCurrentMetadata(ctx); err != nil {
 		for i := range results {
-			results[i].Err = AsError(err)
+			results[i].Err = node.AsError(err)
 		}
 		return results
 	}
@@ -54,7 +55,7 @@ func (a *Admin) CreateTopics(ctx context.Context, specs []TopicSpec, validateOnl
 	for i, spec := range specs {
 		command, topic, err := a.planTopic(&planned, spec)
 		if err != nil {
-			results[i].Err = AsError(err)
+			results[i].Err = node.AsError(err)
 			continue
 		}
 		planned.Topics[topic.Name], planned.TopicsByID[[16]byte(command.Id)] = topic, topic
@@ -64,19 +65,19 @@ func (a *Admin) CreateTopics(ctx context.Context, specs []TopicSpec, validateOnl
 	if validateOnly {
 		return results
 	}
-	for n, outcome := range a.meta.commitAllAndReconcile(ctx, commands) {
+	for n, outcome := range a.meta.CommitAllAndReconcile(ctx, commands) {
 		result := &results[specIndexes[n]]
-		switch topic := outcome.result.Topic; {
-		case outcome.err != nil:
-			*result = TopicResult{Err: AsError(outcome.err)}
+		switch topic := outcome.Result.Topic; {
+		case outcome.Err != nil:
+			*result = TopicResult{Err: node.AsError(outcome.Err)}
 		case topic == nil:
 			// A node that forwarded the command looks the topic up in its own image, which may already include a later
 			// deletion.
-			*result = TopicResult{Err: errorf(kerr.UnknownTopicOrPartition,
+			*result = TopicResult{Err: node.Errorf(kerr.UnknownTopicOrPartition,
 				"topic %q was deleted as soon as it was created", result.Topic.Name)}
 		default:
 			result.Topic = topic
-			a.logger.Info("topic created", "topic", topic.Name, "partitions", len(topic.Partitions))
+			a.env.Logger.Info("topic created", "topic", topic.Name, "partitions", len(topic.Partitions))
 		}
 	}
 	return results
@@ -104,12 +105,12 @@ func (a *Admin) planTopic(image *metadata.Image, spec TopicSpec) (*metapb.Create
 	configs := map[string]string{}
 	for k, v := range spec.Configs {
 		if v == nil {
-			return nil, nil, errorf(kerr.InvalidConfig, "%s has no value; leave the key out for its default", k)
+			return nil, nil, node.Errorf(kerr.InvalidConfig, "%s has no value; leave the key out for its default", k)
 		}
 		configs[k] = *v
 	}
 	if err := config.ValidateTopic(configs, spec.internal); err != nil {
-		return nil, nil, configError(err)
+		return nil, nil, node.ConfigError(err)
 	}
 	id := newTopicID()
 	command := &metapb.CreateTopic{
@@ -130,13 +131,13 @@ func checkNewTopicName(image *metadata.Image, name string) error {
 		return err
 	}
 	if _, exists := image.Topics[name]; exists {
-		return errorf(kerr.TopicAlreadyExists, "topic %q already exists", name)
+		return node.Errorf(kerr.TopicAlreadyExists, "topic %q already exists", name)
 	}
 	if strings.ContainsAny(name, "._") {
 		normalized := strings.ReplaceAll(name, ".", "_")
 		for other := range image.Topics {
 			if len(other) == len(name) && strings.ReplaceAll(other, ".", "_") == normalized {
-				return errorf(kerr.InvalidTopicException,
+				return node.Errorf(kerr.InvalidTopicException,
 					"topic %q collides with the existing topic %q in metric names", name, other)
 			}
 		}
@@ -148,11 +149,12 @@ func checkNewTopicName(image *metadata.Image, name string) error {
 // of chronik may need. The error code for __cluster_metadata is the one that Kafka returns.
 func checkReservedName(name string) error {
 	if strings.EqualFold(name, "__cluster_metadata") {
-		return errorf(kerr.InvalidRequest, "%s is reserved for the metadata log", name)
+		return node.Errorf(kerr.InvalidRequest, "%s is reserved for the metadata log", name)
 	}
 	for _, internal := range []string{metadata.OffsetsTopic, metadata.TransactionTopic, "__share_group_state"} {
 		if strings.EqualFold(name, internal) {
-			return errorf(kerr.InvalidTopicException, "%s is an internal topic, which only brokers create", internal)
+			return node.Errorf(kerr.InvalidTopicException, "%s is an internal topic, which only brokers create",
+				internal)
 		}
 	}
 	return nil
@@ -162,16 +164,17 @@ func checkReservedName(name string) error {
 func checkTopicNameSyntax(name string) error {
 	switch {
 	case name == "":
-		return errorf(kerr.InvalidTopicException, "a topic name must not be empty")
+		return node.Errorf(kerr.InvalidTopicException, "a topic name must not be empty")
 	case name == "." || name == "..":
-		return errorf(kerr.InvalidTopicException, "a topic must not be named %q", name)
+		return node.Errorf(kerr.InvalidTopicException, "a topic must not be named %q", name)
 	case len(name) > 249:
-		return errorf(kerr.InvalidTopicException, "a topic name has at most 249 characters, this one has %d", len(name))
+		return node.Errorf(kerr.InvalidTopicException, "a topic name has at most 249 characters, this one has %d",
+			len(name))
 	}
 	for _, c := range name {
 		alphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
 		if !alphanumeric && c != '.' && c != '_' && c != '-' {
-			return errorf(kerr.InvalidTopicException,
+			return node.Errorf(kerr.InvalidTopicException,
 				"topic name %q has the character %q; only letters, digits, '.', '_' and '-' are allowed", name, c)
 		}
 	}
@@ -182,13 +185,13 @@ func checkTopicNameSyntax(name string) error {
 func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) ([][]int32, error) {
 	if len(spec.Assignment) > 0 {
 		if spec.Partitions != -1 || spec.ReplicationFactor != -1 {
-			return nil, errorf(kerr.InvalidRequest,
+			return nil, node.Errorf(kerr.InvalidRequest,
 				"with a replica assignment, the number of partitions and the replication factor must both be -1")
 		}
 		assignment := make([][]int32, len(spec.Assignment))
 		for index, replicas := range spec.Assignment {
 			if index < 0 || int(index) >= len(assignment) {
-				return nil, errorf(kerr.InvalidReplicaAssignment,
+				return nil, node.Errorf(kerr.InvalidReplicaAssignment,
 					"partitions must be numbered from 0 without a gap; %d is out of place", index)
 			}
 			assignment[index] = replicas
@@ -203,17 +206,17 @@ func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) (
 		factor = cfg.DefaultReplicationFactor()
 	}
 	if count < 1 || count > maxPartitionsPerRequest {
-		return nil, errorf(kerr.InvalidPartitions,
+		return nil, node.Errorf(kerr.InvalidPartitions,
 			"the number of partitions must be between 1 and %d, not %d", maxPartitionsPerRequest, count)
 	}
 	assignment, err := metadata.PlaceReplicas(image, int(count), int(factor))
 	if err != nil && spec.ReplicationFactor == -1 && factor > 1 {
-		return nil, errorf(kerr.InvalidReplicationFactor, "default.replication.factor is %d: specify a smaller "+
+		return nil, node.Errorf(kerr.InvalidReplicationFactor, "default.replication.factor is %d: specify a smaller "+
 			"replication factor, or lower the setting in each node's properties file and restart the node; %v",
 			factor, err)
 	}
 	if err != nil {
-		return nil, errorf(kerr.InvalidReplicationFactor, "%v", err)
+		return nil, node.Errorf(kerr.InvalidReplicationFactor, "%v", err)
 	}
 	return assignment, nil
 }
@@ -223,7 +226,7 @@ func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) (
 func checkAssignment(image *metadata.Image, assignment [][]int32, factor int) error {
 	for index, replicas := range assignment {
 		reject := func(format string, args ...any) error {
-			return errorf(kerr.InvalidReplicaAssignment, "assignment %d, replicas %v: "+format,
+			return node.Errorf(kerr.InvalidReplicaAssignment, "assignment %d, replicas %v: "+format,
 				append([]any{index, replicas}, args...)...)
 		}
 		if len(replicas) == 0 || len(replicas) != factor {
@@ -266,10 +269,11 @@ func (a *Admin) AutoCreate(ctx context.Context, name string) error {
 		return a.EnsureOffsetsTopic(ctx)
 	}
 	if checkReservedName(name) != nil {
-		return errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and is not created automatically", name)
+		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and is not created automatically",
+			name)
 	}
 	if !a.meta.Config().AutoCreateTopics() {
-		return errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and auto.create.topics.enable is false",
+		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and auto.create.topics.enable is false",
 			name)
 	}
 	return ignoreTopicExists(a.createTopic(ctx, TopicSpec{Name: name, Partitions: -1, ReplicationFactor: -1}))
@@ -296,7 +300,7 @@ func (a *Admin) ensureInternalTopic(
 	case t != nil && t.Internal:
 		return nil
 	case t != nil:
-		return errorf(kerr.TopicAlreadyExists, "a client created a topic named %s, which brokers need as an "+
+		return node.Errorf(kerr.TopicAlreadyExists, "a client created a topic named %s, which brokers need as an "+
 			"internal topic: delete it, and use another name for its records", name)
 	}
 	configs := map[string]*string{}
@@ -311,7 +315,7 @@ func (a *Admin) ensureInternalTopic(
 
 // ignoreTopicExists returns nil for TOPIC_ALREADY_EXISTS, which means that a concurrent request has created the topic.
 func ignoreTopicExists(err error) error {
-	var e *Error
+	var e *node.Error
 	if errors.As(err, &e) && e.Code == kerr.TopicAlreadyExists.Code {
 		return nil
 	}
@@ -332,19 +336,19 @@ func (a *Admin) DeleteTopics(ctx context.Context, ids [][16]byte) []error {
 	for i, id := range ids {
 		switch t := image.VisibleTopic(id); {
 		case t == nil:
-			errs[i] = errorf(kerr.UnknownTopicID, "no topic has this id")
+			errs[i] = node.Errorf(kerr.UnknownTopicID, "no topic has this id")
 		case t.Internal:
-			errs[i] = errorf(kerr.InvalidTopicException, "%s is internal and cannot be deleted", t.Name)
+			errs[i] = node.Errorf(kerr.InvalidTopicException, "%s is internal and cannot be deleted", t.Name)
 		default:
-			commands, idIndexes = append(commands, a.trash.deletionCommand(t)), append(idIndexes, i)
+			commands, idIndexes = append(commands, a.trash.DeletionCommand(t)), append(idIndexes, i)
 		}
 	}
-	for n, outcome := range a.meta.commitAllAndReconcile(ctx, commands) {
-		if i := idIndexes[n]; outcome.err != nil {
-			errs[i] = AsError(outcome.err)
+	for n, outcome := range a.meta.CommitAllAndReconcile(ctx, commands) {
+		if i := idIndexes[n]; outcome.Err != nil {
+			errs[i] = node.AsError(outcome.Err)
 		} else {
 			_, kept := commands[n].(*metapb.HideTopic)
-			a.logger.Info("topic deleted", "topic", image.TopicsByID[ids[i]].Name, "trash", kept)
+			a.env.Logger.Info("topic deleted", "topic", image.TopicsByID[ids[i]].Name, "trash", kept)
 		}
 	}
 	return errs
@@ -356,38 +360,39 @@ func (a *Admin) CreatePartitions(
 	ctx context.Context, topic string, count int32, assignment [][]int32, validateOnly bool,
 ) error {
 	if err := a.meta.AwaitCurrentMetadata(ctx); err != nil {
-		return AsError(err)
+		return node.AsError(err)
 	}
 	t, exists := a.meta.Image().Topics[topic]
 	if !exists {
-		return errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", topic)
+		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", topic)
 	}
 	if t.Internal {
-		return errorf(kerr.InvalidTopicException,
+		return node.Errorf(kerr.InvalidTopicException,
 			"the partition count of %s cannot change, because it determines the coordinators", topic)
 	}
 	current := int32(len(t.Partitions))
 	added := count - current
 	switch {
 	case count < 1 || added < 0:
-		return errorf(kerr.InvalidPartitions, "topic %q has %d partitions, which cannot be reduced to %d",
+		return node.Errorf(kerr.InvalidPartitions, "topic %q has %d partitions, which cannot be reduced to %d",
 			topic, current, count)
 	case added == 0:
-		return errorf(kerr.InvalidPartitions, "topic %q already has %d partitions", topic, current)
+		return node.Errorf(kerr.InvalidPartitions, "topic %q already has %d partitions", topic, current)
 	case added > maxPartitionsPerRequest:
-		return errorf(kerr.InvalidPartitions, "cannot add %d partitions at once; the limit is %d",
+		return node.Errorf(kerr.InvalidPartitions, "cannot add %d partitions at once; the limit is %d",
 			added, maxPartitionsPerRequest)
 	}
 	var err error
 	if assignment != nil {
 		if int32(len(assignment)) != added {
-			return errorf(kerr.InvalidReplicaAssignment, "%d assignments for %d new partitions", len(assignment), added)
+			return node.Errorf(kerr.InvalidReplicaAssignment, "%d assignments for %d new partitions", len(assignment),
+				added)
 		}
 		if err := checkAssignment(a.meta.Image(), assignment, t.Partitions[0].Established()); err != nil {
 			return err
 		}
 	} else if assignment, err = metadata.PlaceNewPartitions(a.meta.Image(), t, int(added)); err != nil {
-		return errorf(kerr.InvalidReplicationFactor, "%v", err)
+		return node.Errorf(kerr.InvalidReplicationFactor, "%v", err)
 	}
 	if validateOnly {
 		return nil
@@ -398,9 +403,9 @@ func (a *Admin) CreatePartitions(
 	for _, replicas := range assignment {
 		command.Partitions = append(command.Partitions, &metapb.Assignment{Replicas: replicas})
 	}
-	if _, err = a.meta.commitAndReconcile(ctx, command); err != nil {
-		return AsError(err)
+	if _, err = a.meta.CommitAndReconcile(ctx, command); err != nil {
+		return node.AsError(err)
 	}
-	a.logger.Info("partitions added", "topic", topic, "partitions", count)
+	a.env.Logger.Info("partitions added", "topic", topic, "partitions", count)
 	return nil
 }

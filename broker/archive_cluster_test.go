@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -55,7 +56,7 @@ func TestArchivePointsAreConsistent(t *testing.T) {
 	for i := range int32(3) {
 		m.nodes[1].mustCreateOn(t, fmt.Sprint("t", i), [][]int32{{i + 1}}, "min.insync.replicas=1")
 		_, l := m.leader(fmt.Sprint("t", i))
-		ids = append(ids, replicaID(l.Log))
+		ids = append(ids, node.ReplicaID(l.Log))
 	}
 	m.await("100 points", func() bool {
 		for i := range 60 {
@@ -68,7 +69,7 @@ func TestArchivePointsAreConsistent(t *testing.T) {
 	lost := m.nodes[1].Image().Archive.WriterNode
 	disk := m.powerOff(lost)
 	survivor := m.brokers()[0]
-	m.write(fmt.Sprint("t", survivor.nodeID-1), 0, "k=v")
+	m.write(fmt.Sprint("t", survivor.env.NodeID-1), 0, "k=v")
 	m.await("a partial point", func() bool {
 		status, _ := survivor.ArchiveStatus()
 		return status.Newest.Incomplete == 1 && status.Writer != lost
@@ -115,7 +116,7 @@ func TestFollowerWaitsForTheArchive(t *testing.T) {
 	leader, l := m.leader("t")
 	m.await("the followers' high watermarks", func() bool {
 		return !slices.ContainsFunc(m.brokers(), func(b *Broker) bool {
-			replica := b.logs.openLog(replicaID(l.Log))
+			replica := b.logs.OpenLog(node.ReplicaID(l.Log))
 			return replica == nil || replica.HighWatermark() < l.LogEnd()
 		})
 	})
@@ -123,10 +124,10 @@ func TestFollowerWaitsForTheArchive(t *testing.T) {
 		b.clean(t)
 	}
 	end := l.LogEnd()
-	m.powerOff(leader.nodeID)
+	m.powerOff(leader.env.NodeID)
 	s.SetFault(nil)
 	m.brokers()[0].flush(t)
-	points := readPoints(t, s, replicaID(l.Log))
+	points := readPoints(t, s, node.ReplicaID(l.Log))
 	if p := points[len(points)-1]; p.End != end || !strings.Contains(p.records, ":k=1 ") {
 		t.Errorf("the newest point has %s", p.records)
 	}
@@ -142,7 +143,7 @@ func TestArchiveAfterAnUncleanElection(t *testing.T) {
 	m.write("t", fillsSegment, "k=shared")
 	m.await("both replicas in sync", func() bool {
 		topic := m.nodes[3].Image().Topics["t"]
-		l := m.nodes[2].logs.openLog(ident.TopicPartition{TopicID: topic.ID})
+		l := m.nodes[2].logs.OpenLog(ident.TopicPartition{TopicID: topic.ID})
 		return len(topic.Partitions[0].ISR) == 2 && l != nil && l.HighWatermark() == 1
 	})
 	stale := m.powerOff(2)
@@ -153,7 +154,7 @@ func TestArchiveAfterAnUncleanElection(t *testing.T) {
 	m.powerOff(1)
 	m.start(map[int32]*vfs.Mem{2: stale})
 	m.await("an unclean election", func() bool {
-		m.nodes[3].ElectLeaders(t.Context(), []TopicPartition{{"t", 0}}, true)
+		m.nodes[3].ElectLeaders(t.Context(), []node.TopicPartition{{Topic: "t"}}, true)
 		return m.nodes[3].Image().Topics["t"].Partitions[0].Leader == 2
 	})
 	m.write("t", fillsSegment, "k=new", "k=new", "k=new")
@@ -164,5 +165,5 @@ func TestArchiveAfterAnUncleanElection(t *testing.T) {
 	}
 	s.SetFault(nil)
 	m.nodes[2].flush(t)
-	expectPoints(t, s, replicaID(l.Log), "0:k=shared 1:k=old 2:k=old", "1:k=new 2:k=new 3:k=new")
+	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared 1:k=old 2:k=old", "1:k=new 2:k=new 3:k=new")
 }

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/test/testenv"
@@ -22,7 +23,7 @@ import (
 func (m *testCluster) moveController(to int32) {
 	m.t.Helper()
 	m.await("a new active controller", func() bool {
-		if from := m.nodes[m.nodes[to].Controller()]; from != nil && from.nodeID != to {
+		if from := m.nodes[m.nodes[to].Controller()]; from != nil && from.env.NodeID != to {
 			_ = from.TransferLeadership(m.t.Context(), to) // repeated until it has worked
 		}
 		status, _ := m.nodes[to].ArchiveStatus()
@@ -112,7 +113,7 @@ func TestArchiveNodeWithAnotherKey(t *testing.T) {
 
 	restartNode3(withKeys(t, objects, key, otherKey))
 	m.nodes[1].flush(t)
-	points := readPoints(t, s, replicaID(l.Log))
+	points := readPoints(t, s, node.ReplicaID(l.Log))
 	if p := points[len(points)-1]; p.Position.Incomplete || !strings.HasSuffix(p.records, "2:k=2") {
 		t.Errorf("the newest point has %q at %v", p.records, p.Position)
 	}
@@ -132,7 +133,7 @@ func TestArchiveWithALostPartitionInTheTrash(t *testing.T) {
 	awaitNewest := func(what string, holds func(archivedPoint) bool) {
 		m.await(what, func() bool {
 			b.flush(t)
-			points := readPoints(t, s, replicaID(l.Log))
+			points := readPoints(t, s, node.ReplicaID(l.Log))
 			return holds(points[len(points)-1])
 		})
 	}
@@ -144,7 +145,7 @@ func TestArchiveWithALostPartitionInTheTrash(t *testing.T) {
 		t.Fatalf("the trash has %v", b.trashNames())
 	}
 	awaitNewest("a whole point", func(p archivedPoint) bool { return p.Point.Incomplete == 0 })
-	if !slices.ContainsFunc(readPoints(t, s, replicaID(l.Log)), func(p archivedPoint) bool {
+	if !slices.ContainsFunc(readPoints(t, s, node.ReplicaID(l.Log)), func(p archivedPoint) bool {
 		return p.Point.Incomplete == 0 && strings.HasPrefix(p.records, "0:k=v")
 	}) {
 		t.Error("the earlier points have lost the record")
@@ -187,7 +188,7 @@ func TestArchiveAfterTruncatingTheOnlyNode(t *testing.T) {
 	}
 	s.SetFault(nil)
 	b.flush(t)
-	expectPoints(t, s, replicaID(l.Log), "0:k=shared 1:k=old 2:k=old", "0:k=shared 1:k=new 2:k=new 3:k=new")
+	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared 1:k=old 2:k=old", "0:k=shared 1:k=new 2:k=new 3:k=new")
 }
 
 // Replication undoes `wal truncate` on one node, so no point loses a record. A truncation of all replicas applies to
@@ -208,9 +209,9 @@ func TestArchiveAfterTruncatingClusterNodes(t *testing.T) {
 	m.nodes[1].mustCreateOn(t, "t", [][]int32{{1, 2, 3}})
 	m.write("t", 0, "k=shared", "k=old", "k=old")
 	leader, l := m.leader("t")
-	id := replicaID(l.Log)
+	id := node.ReplicaID(l.Log)
 
-	restartTruncated(l.LogEnd()-1, leader.nodeID)
+	restartTruncated(l.LogEnd()-1, leader.env.NodeID)
 	m.write("t", 0, "k=later")
 	m.nodes[1].flush(t)
 	var before string
@@ -257,7 +258,7 @@ func TestArchiveWithWrongClocks(t *testing.T) {
 		began := time.Now().Truncate(time.Millisecond)
 		m.write("t", 0, "k=v")
 		m.nodes[writer].flush(t)
-		ended, points := time.Now(), readPoints(t, s, replicaID(l.Log))
+		ended, points := time.Now(), readPoints(t, s, node.ReplicaID(l.Log))
 		if p := points[len(points)-1]; p.End != l.LogEnd() || p.Time.Before(began.Add(-skew/2)) || p.Time.After(ended) {
 			t.Errorf("with writer %d, a record of %v is in a point of %v that ends at %d", writer, began, p.Time, p.End)
 		}
@@ -322,7 +323,7 @@ func TestArchiveWithADamagedManifest(t *testing.T) {
 			}
 			b.flush(t)
 			b.awaitCondition(t, condition.ArchiveStopped, false)
-			expectPoints(t, s, replicaID(l.Log), append(c.want, "0:k=0 1:k=1 2:k=2")...)
+			expectPoints(t, s, node.ReplicaID(l.Log), append(c.want, "0:k=0 1:k=1 2:k=2")...)
 			a, err := archive.Open(t.Context(), s)
 			if err != nil {
 				t.Fatal(err)

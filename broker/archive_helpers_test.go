@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -89,9 +90,9 @@ func (b *Broker) mustCreateOn(t *testing.T, name string, replicas [][]int32, set
 }
 
 // singleLog creates a topic with one partition on a single node.
-func (b *Broker) singleLog(t *testing.T, name string, settings ...string) LeaderLog {
+func (b *Broker) singleLog(t *testing.T, name string, settings ...string) serving.LeaderLog {
 	t.Helper()
-	b.mustCreateOn(t, name, [][]int32{{b.nodeID}}, settings...)
+	b.mustCreateOn(t, name, [][]int32{{b.env.NodeID}}, settings...)
 	l, err := b.Log(name, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +101,7 @@ func (b *Broker) singleLog(t *testing.T, name string, settings ...string) Leader
 }
 
 // tryWrite appends one batch with a record for each KEY=VALUE. A KEY alone is a tombstone.
-func (b *Broker) tryWrite(l LeaderLog, padding int, records ...string) error {
+func (b *Broker) tryWrite(l serving.LeaderLog, padding int, records ...string) error {
 	builder := batch.NewBuilder(batch.None)
 	for _, r := range records {
 		var value []byte
@@ -126,7 +127,7 @@ const (
 )
 
 // write appends each record in a batch of its own.
-func (b *Broker) write(t *testing.T, l LeaderLog, padding int, records ...string) {
+func (b *Broker) write(t *testing.T, l serving.LeaderLog, padding int, records ...string) {
 	t.Helper()
 	for _, r := range records {
 		if err := b.tryWrite(l, padding, r); err != nil {
@@ -145,15 +146,15 @@ func (b *Broker) flush(t *testing.T) {
 func (b *Broker) clean(t *testing.T) {
 	t.Helper()
 	for range 2 {
-		if err := b.storage.checkpoint(); err != nil {
+		if err := b.storage.Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		for _, l := range b.logs.openLogs() {
+		for _, l := range b.logs.OpenLogs() {
 			for _, d := range l.ApplyRetention(time.Now().UnixMilli(), true) {
 				testenv.Eventually(t, "the new log start", func() bool { return l.LogStart() >= d.End })
 			}
 		}
-		if failures := b.cleaner.compactionRound(time.Now().UnixMilli(), nil); len(failures) > 0 {
+		if failures := b.cleaner.CompactionRound(time.Now().UnixMilli(), nil); len(failures) > 0 {
 			t.Fatal(failures)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs"
@@ -49,7 +50,7 @@ func TestPurgeDropsNoPoint(t *testing.T) {
 	b.write(t, kept, 0, "k=2")
 	s.SetFault(nil)
 	b.flush(t)
-	expectPoints(t, s, replicaID(kept.Log), "0:k=0", "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2")
+	expectPoints(t, s, node.ReplicaID(kept.Log), "0:k=0", "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2")
 
 	request := restore.Request{Topics: []string{"purged"}, Now: time.Now()}
 	if _, err := restore.Prepare(t.Context(), s, request); err == nil || !strings.Contains(err.Error(), "(purged-0)") {
@@ -91,10 +92,10 @@ func TestBaseFollowsTheWaitingPoints(t *testing.T) {
 	close(proceed)
 	testenv.Eventually(t, "the base", func() bool {
 		b.flush(t)
-		archived, _ := mustOpenArchive(t, s).Log(replicaID(l.Log))
+		archived, _ := mustOpenArchive(t, s).Log(node.ReplicaID(l.Log))
 		return archived.Bytes < 3*fillsSegment
 	})
-	for _, p := range readPoints(t, s, replicaID(l.Log)) {
+	for _, p := range readPoints(t, s, node.ReplicaID(l.Log)) {
 		if p.Position.Incomplete {
 			t.Errorf("point %d is partial at %v", p.Number, p.Position)
 		}
@@ -173,7 +174,7 @@ func TestArchiveWithTwoSimultaneousWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 	copies[1].flush(t)
-	expectPoints(t, s, replicaID(l.Log), "0:k=shared", "0:k=shared 1:k=copy1 2:k=copy1")
+	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared", "0:k=shared 1:k=copy1 2:k=copy1")
 	a := mustOpenArchive(t, s)
 	if r, err := a.Verify(t.Context(), archive.VerifyOptions{Deep: true}); err != nil || len(r.Damage) > 0 {
 		t.Errorf("the archive is damaged: %+v, %v", r, err)
@@ -271,7 +272,7 @@ func TestArchiveIsMergedAndPruned(t *testing.T) {
 	if err != nil || len(r.Damage)+len(r.Losses) > 0 {
 		t.Errorf("the archive is damaged: %+v, %v", r, err)
 	}
-	points := readPoints(t, s, replicaID(l.Log))
+	points := readPoints(t, s, node.ReplicaID(l.Log))
 	for _, p := range points {
 		if p.records != strings.Join(want[:p.End], " ") {
 			t.Errorf("point %d ends at %d and has %s", p.Number, p.End, p.records)

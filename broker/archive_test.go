@@ -16,7 +16,9 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
@@ -29,17 +31,17 @@ func TestArchiveOfOneNode(t *testing.T) {
 	s, disk := store.NewMemory(), vfs.NewMem(1)
 	b := startArchiving(t, disk, s, fastArchive)
 	l, excluded := b.singleLog(t, "t"), b.singleLog(t, "excluded", "chronik.archive.enable=false")
-	id := replicaID(l.Log)
+	id := node.ReplicaID(l.Log)
 	b.write(t, l, 0, "a=1", "b=2")
 	b.write(t, excluded, 0, "secret=1")
 	b.flush(t)
-	if p := readPoints(t, s, replicaID(excluded.Log)); !p[len(p)-1].Excluded || p[len(p)-1].Start != 1 {
+	if p := readPoints(t, s, node.ReplicaID(excluded.Log)); !p[len(p)-1].Excluded || p[len(p)-1].Start != 1 {
 		t.Errorf("a topic that is not archived has the position %v", p[len(p)-1].Position)
 	}
-	round := b.rounds.latest().index
+	round := b.rounds.Latest().Index
 	b.write(t, l, 0, "c=3")
 	b.flush(t)
-	if got := b.rounds.latest().index; got > max(round, b.metaClient.indexToReconcile()) || got == b.Image().Index {
+	if got := b.rounds.Latest().Index; got > max(round, b.meta.IndexToReconcile()) || got == b.Image().Index {
 		t.Errorf("a head of the archive has woken the reconciler at index %d", got)
 	}
 
@@ -68,7 +70,7 @@ func TestArchiveOfOneNode(t *testing.T) {
 	}
 
 	_, err := openArchiving(t, vfs.NewMem(2), ArchiveOptions{s, fastArchive})
-	if _, ok := errors.AsType[*PermanentError](err); !ok {
+	if _, ok := errors.AsType[*node.PermanentError](err); !ok {
 		t.Errorf("an empty node on the archive of another cluster: %v", err)
 	}
 }
@@ -80,7 +82,7 @@ func TestArchivePointsFollowTheWAL(t *testing.T) {
 	s, timing := store.NewMemory(), fastArchive
 	timing.Point = time.Millisecond
 	b := startArchiving(t, vfs.NewMem(1), s, timing)
-	logs := []LeaderLog{b.singleLog(t, "decisions"), b.singleLog(t, "markers")}
+	logs := []serving.LeaderLog{b.singleLog(t, "decisions"), b.singleLog(t, "markers")}
 	testenv.Eventually(t, "50 points", func() bool {
 		done := make(chan error, 400)
 		for i := range cap(done) {
@@ -99,7 +101,7 @@ func TestArchivePointsFollowTheWAL(t *testing.T) {
 	a, err := archive.Open(t.Context(), s)
 	if err == nil {
 		err = a.Points(t.Context(), func(p archive.Point, all map[ident.TopicPartition]*archivepb.Position) {
-			x, y := all[replicaID(logs[0].Log)].GetEnd(), all[replicaID(logs[1].Log)].GetEnd()
+			x, y := all[node.ReplicaID(logs[0].Log)].GetEnd(), all[node.ReplicaID(logs[1].Log)].GetEnd()
 			if x != y && x != y+1 {
 				t.Errorf("point %d has %d decisions and %d markers", p.Number, x, y)
 			}
@@ -119,7 +121,7 @@ func TestCleanerWaitsForTheArchive(t *testing.T) {
 	compacted := b.singleLog(t, "compacted", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
 	deleted := b.singleLog(t, "deleted", smallSegments)
 	writeAll := func(records ...string) {
-		for _, l := range []LeaderLog{retained, compacted, deleted} {
+		for _, l := range []serving.LeaderLog{retained, compacted, deleted} {
 			b.write(t, l, fillsSegment, records...)
 		}
 	}
@@ -151,14 +153,14 @@ func TestCleanerWaitsForTheArchive(t *testing.T) {
 	s.SetFault(nil)
 	b.flush(t)
 	b.awaitCondition(t, condition.ArchiveFailing, false)
-	expectPoints(t, s, replicaID(compacted.Log), "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2 3:k=3")
-	expectPoints(t, s, replicaID(deleted.Log), "0:k=0 1:k=1", "3:k=3")
+	expectPoints(t, s, node.ReplicaID(compacted.Log), "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2 3:k=3")
+	expectPoints(t, s, node.ReplicaID(deleted.Log), "0:k=0 1:k=1", "3:k=3")
 	testenv.Eventually(t, "the cleaner to continue", func() bool {
 		b.clean(t)
 		return retained.LogStart() == 3 && compacted.Size() < 3*fillsSegment && deleted.Size() < 2*fillsSegment
 	})
 	b.flush(t)
-	expectPoints(t, s, replicaID(retained.Log), "0:k=0 1:k=1", "3:k=3")
+	expectPoints(t, s, node.ReplicaID(retained.Log), "0:k=0 1:k=1", "3:k=3")
 }
 
 // Retention does not rely on the newest manifest alone, because a copy of the cluster can write a competing one.
@@ -174,7 +176,7 @@ func TestRetentionWaitsForASecondManifest(t *testing.T) {
 			c, err := archive.LoadCatalog(ctx, s, &archivepb.Reference{Name: b.Image().Archive.Head})
 			if err != nil {
 				return err
-			} else if archived, _ := c.Log(replicaID(l.Log)); archived.End > 0 {
+			} else if archived, _ := c.Log(node.ReplicaID(l.Log)); archived.End > 0 {
 				return errStoreDown
 			}
 		}
@@ -222,20 +224,20 @@ func TestArchiveGivesWay(t *testing.T) {
 		}
 		isErased := !strings.Contains(strings.Join(describeRecords(t, first, 0), " "), "erased")
 		// A tombstone expires in a later run than the one that first sees it, and a run needs new records.
-		if !isErased && b.Image().Archive.Gaps[replicaID(compacted.Log)] >= compacted.ClosedEnd() {
+		if !isErased && b.Image().Archive.Gaps[node.ReplicaID(compacted.Log)] >= compacted.ClosedEnd() {
 			b.write(t, compacted, fillsSegment, fmt.Sprint("k=", next))
 			next++
 		}
 		return isErased && retained.ArchiveState().First == 2
 	})
 	testenv.Eventually(t, "an incident", func() bool {
-		return b.incidents.countsByClass()["archive-gap"] > 0
+		return b.incidents.CountsByClass()["archive-gap"] > 0
 	})
 
 	s.SetFault(nil)
 	b.flush(t)
-	expectPoints(t, s, replicaID(retained.Log), "0:k=0", "2:k=2")
-	points := readPoints(t, s, replicaID(compacted.Log))
+	expectPoints(t, s, node.ReplicaID(retained.Log), "0:k=0", "2:k=2")
+	points := readPoints(t, s, node.ReplicaID(compacted.Log))
 	for _, p := range points {
 		// A pack that was read before the compaction may still arrive. It has the value together with its tombstone.
 		isRevived := p.End > 1 && strings.Contains(p.records, "erased=") && !strings.Contains(p.records, "1:erased")
@@ -283,7 +285,7 @@ func TestBaseSurvivesTheCleaner(t *testing.T) {
 	})
 	testenv.Eventually(t, "the first pack", func() bool { return packs.Load() > 1 })
 	testenv.Eventually(t, "the tombstone to expire", func() bool {
-		if b.Image().Archive.Gaps[replicaID(l.Log)] >= l.ClosedEnd() {
+		if b.Image().Archive.Gaps[node.ReplicaID(l.Log)] >= l.ClosedEnd() {
 			b.clean(t)
 			b.write(t, l, fillsSegment, "filler=v")
 		}
@@ -292,7 +294,7 @@ func TestBaseSurvivesTheCleaner(t *testing.T) {
 	})
 	s.SetFault(nil)
 	b.flush(t)
-	points := readPoints(t, s, replicaID(l.Log))
+	points := readPoints(t, s, node.ReplicaID(l.Log))
 	if p := points[len(points)-1]; p.End != l.LogEnd() || !strings.HasPrefix(p.records, "1:key0=v 2:key1=v ") {
 		t.Errorf("the newest point ends at %d and has %.60s", p.End, p.records)
 	}
@@ -334,7 +336,7 @@ func TestArchiveHasOneWriter(t *testing.T) {
 	clone.write(t, cloned, 0, "k=again")
 	clone.flush(t)
 	clone.awaitCondition(t, condition.ArchiveStopped, false)
-	expectPoints(t, s, replicaID(l.Log), "0:k=shared 1:k=original", "0:k=shared 1:k=clone 2:k=again")
+	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared 1:k=original", "0:k=shared 1:k=clone 2:k=again")
 }
 
 // A node whose store is not the one with its archive, such as a directory that is not mounted, begins no new archive.
@@ -379,7 +381,7 @@ func TestArchiveLosesItsStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.flush(t)
-	expectPoints(t, s, replicaID(l.Log), "0:k=first 1:k=second")
+	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=first 1:k=second")
 }
 
 // A write to a directory that is briefly not mounted succeeds, and is gone afterwards.
@@ -399,7 +401,7 @@ func TestArchiveRepeatsVanishedWrites(t *testing.T) {
 		l := b.singleLog(t, "t")
 		b.write(t, l, 0, "k=v")
 		b.flush(t)
-		expectPoints(t, s, replicaID(l.Log), "0:k=v")
+		expectPoints(t, s, node.ReplicaID(l.Log), "0:k=v")
 	}
 }
 
@@ -482,5 +484,5 @@ func TestArchiveWithAnUnreliableStore(t *testing.T) {
 	for i := range written {
 		want = append(want, strings.Join(written[:i+1], " "))
 	}
-	expectPoints(t, s, replicaID(l.Log), want...)
+	expectPoints(t, s, node.ReplicaID(l.Log), want...)
 }

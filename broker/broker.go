@@ -11,13 +11,22 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/archive/archiver"
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/archive/trash"
+	"chronik.dev/chronik/broker/cleaner"
+	"chronik.dev/chronik/broker/cluster/guard"
+	"chronik.dev/chronik/broker/cluster/membership"
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/cluster/resync"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/coordinator"
+	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/reconciler"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/internal/vfs"
@@ -49,40 +58,39 @@ type Options struct {
 	// Explain adds the next step to an error with which the node stops itself, before that is recorded. It may be nil.
 	Explain func(error) error
 	// Restore makes a new cluster the restore of an archive. It may be nil, and is ignored in an existing cluster.
-	Restore *RestoreOptions
+	Restore *restorer.Options
 	Archive ArchiveOptions
 }
 
 // Broker is one running node. The package comment describes its parts.
 type Broker struct {
-	// The exported methods of these parts are methods of Broker.
-	*nodeEnv
-	*lifecycle
-	*metaClient
-	*membership
-	*txnRouter
-	*Admin
+	*Admin // its methods are methods of Broker
 
-	incidents    *incidentLog
-	logs         *logTable
-	rounds       *reconcileRounds
-	space        *diskSpace
-	storage      *localStorage
-	clock        *clockMonitor
-	guard        *directoryGuard
-	registrar    *registrar
-	lease        *leaseManager
-	heartbeats   *heartbeater
-	replication  *replication
-	watermarks   *watermarkFile
-	leaders      *leaderLogs
-	coordinators *coordinators
-	reconciler   *reconciler
-	cleaner      *logCleaner
-	offline      *offlineLogs
-	resyncer     *resyncer
-	monitor      *logMonitor
-	restorer     *restorer
+	env          *node.Env
+	life         *node.Lifecycle
+	meta         *node.MetaClient
+	incidents    *node.IncidentLog
+	logs         *node.LogTable
+	rounds       *node.ReconcileRounds
+	space        *node.DiskSpace
+	storage      *node.Storage
+	clock        *guard.Clock
+	guard        *guard.Directory
+	registrar    *membership.Registrar
+	lease        *membership.Lease
+	membership   *membership.Manager
+	heartbeats   *membership.Heartbeater
+	replication  *serving.Replication
+	watermarks   *serving.WatermarkFile
+	leaders      *serving.LeaderLogs
+	coordinators *txnrouter.Coordinators
+	txns         *txnrouter.Router
+	reconciler   *reconciler.Reconciler
+	cleaner      *cleaner.Cleaner
+	offline      *resync.OfflineLogs
+	resyncer     *resync.Resyncer
+	monitor      *cleaner.Monitor
+	restorer     *restorer.Restorer
 	archiver     *archiver.Archiver // nil if the node has no archive
 
 	lagMeter lag.Meter
@@ -121,8 +129,8 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	}
 	b := newBroker(o, dir, archiveStore, started)
 	// Other nodes probe this one before its partitions are recovered, so what it knows of them is loaded first.
-	b.heartbeats.loadPositions()
-	b.guard.loadRollbackMarker()
+	b.heartbeats.LoadPositions()
+	b.guard.LoadRollbackMarker()
 	b.startNetwork()
 	if err := b.recoverNode(ctx, o); err != nil {
 		// A background check may have failed the node during recovery. That failure is the cause, and err only its
@@ -140,36 +148,36 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 
 // newBroker creates the parts of a node and connects them. It starts nothing. archiveStore may be nil.
 func newBroker(o Options, dir *datadir.Dir, archiveStore store.Store, started time.Time) *Broker {
-	p := newSharedParts(&nodeEnv{
-		nodeID: dir.Identity().NodeID, logger: o.Logger, fs: o.FS, dir: dir, static: o.Config, version: o.Version,
-		process: newIncarnation(), peerServer: o.Peer, peerAddress: o.PeerAddress, onWait: o.Waiting,
+	p := node.NewParts(&node.Env{
+		NodeID: dir.Identity().NodeID, Logger: o.Logger, FS: o.FS, Dir: dir, Static: o.Config, Version: o.Version,
+		Process: node.NewIncarnation(), PeerServer: o.Peer, PeerAddress: o.PeerAddress, OnWait: o.Waiting,
 	})
 	b := &Broker{
-		nodeEnv: p.nodeEnv, lifecycle: p.life, metaClient: p.meta, incidents: p.incidents, logs: p.logs,
-		rounds: p.rounds, space: p.space, storage: p.storage,
+		env: p.Env, life: p.Life, meta: p.Meta, incidents: p.Incidents, logs: p.Logs,
+		rounds: p.Rounds, space: p.Space, storage: p.Storage,
 		processConditions: o.Conditions, explain: o.Explain, started: started,
 	}
-	b.clock = newClockMonitor(p, o.Now)
-	b.guard = newDirectoryGuard(p, b.clock)
-	b.registrar = newRegistrar(p, b.guard)
-	b.lease = newLeaseManager(p, b.registrar)
-	b.membership = newMembership(p, b.guard, b.lease)
-	b.heartbeats = newHeartbeater(p, b.clock, b.registrar, b.membership)
-	b.replication = newReplication(p)
-	b.watermarks = newWatermarkFile(p)
-	b.leaders = newLeaderLogs(p, b.lease, b.replication)
-	b.coordinators = newCoordinators(p, b.leaders, b.lease, b.registrar, b.clock)
-	b.txnRouter = newTxnRouter(p, b.coordinators)
-	b.offline = newOfflineLogs(p)
-	b.resyncer = newResyncer(p, b.registrar, b.replication, b.offline)
-	b.reconciler = newReconciler(p, b.replication, b.coordinators, b.offline)
-	b.cleaner = newLogCleaner(p, b.clock, b.txnRouter)
-	b.monitor = newLogMonitor(p, b.leaders, b.clock, b.txnRouter)
+	b.clock = guard.NewClock(p, o.Now)
+	b.guard = guard.NewDirectory(p, b.clock)
+	b.registrar = membership.NewRegistrar(p, b.guard)
+	b.lease = membership.NewLease(p, b.registrar)
+	b.membership = membership.NewManager(p, b.guard, b.lease)
+	b.heartbeats = membership.NewHeartbeater(p, b.clock, b.registrar, b.membership)
+	b.replication = serving.NewReplication(p)
+	b.watermarks = serving.NewWatermarkFile(p)
+	b.leaders = serving.NewLeaderLogs(p, b.lease, b.replication)
+	b.coordinators = txnrouter.NewCoordinators(p, b.leaders, b.lease, b.registrar, b.clock)
+	b.txns = txnrouter.New(p, b.coordinators)
+	b.offline = resync.NewOfflineLogs(p)
+	b.resyncer = resync.New(p, b.registrar, b.replication, b.offline)
+	b.reconciler = reconciler.New(p, b.replication, b.coordinators, b.offline)
+	b.cleaner = cleaner.New(p, b.clock, b.txns)
+	b.monitor = cleaner.NewMonitor(p, b.leaders, b.clock, b.txns)
 	if archiveStore != nil {
 		b.archiver = b.newArchiver(archiveStore, o.Archive.Timing)
 	}
-	b.restorer = newRestorer(p, o.Restore, o.Archive.Store, b.archiver)
-	b.Admin = &Admin{nodeEnv: p.nodeEnv, meta: p.meta, replication: b.replication, trash: newTrash(p, b.archiver)}
+	b.restorer = restorer.New(p, o.Restore, o.Archive.Store, b.archiver)
+	b.Admin = &Admin{env: p.Env, meta: p.Meta, replication: b.replication, trash: trash.New(p, b.archiver)}
 	return b
 }
 
@@ -179,10 +187,10 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// The wait for the registration ends as soon as the node fails or closes.
-	defer context.AfterFunc(b.lifecycle.Alive(), cancel)()
-	err := b.registrar.awaitController(ctx)
+	defer context.AfterFunc(b.life.Alive(), cancel)()
+	err := b.registrar.AwaitController(ctx)
 	if err == nil {
-		err = b.registrar.register(ctx, b.process, endpoints)
+		err = b.registrar.Register(ctx, b.env.Process, endpoints)
 	}
 	if err != nil {
 		if failure := b.findFailure(); failure != nil {
@@ -191,26 +199,26 @@ func (b *Broker) SetListeners(ctx context.Context, endpoints []metadata.Endpoint
 		return err
 	}
 	// The listeners are stored before the keeper starts, because the keeper uses them to register a fenced node again.
-	b.lifecycle.markRegistered(endpoints)
-	b.lease.startKeeper()
+	b.life.MarkRegistered(endpoints)
+	b.lease.StartKeeper()
 	if b.joined {
-		b.membership.awaitPromotion(ctx)
+		b.membership.AwaitPromotion(ctx)
 	}
-	if err := b.dir.ReportResumed(); err != nil {
-		b.incidents.logWriteFailure(err)
+	if err := b.env.Dir.ReportResumed(); err != nil {
+		b.incidents.LogWriteFailure(err)
 	}
-	b.lifecycle.markReady()
+	b.life.MarkReady()
 	// A recovered log may need a higher leader epoch than the registration has given it.
-	b.registrar.requestEpochCheck()
+	b.registrar.RequestEpochCheck()
 	return nil
 }
 
 // findFailure returns why the node has failed, or nil. A failure of Raft counts even if watchForFailure has not seen it
 // yet. It may wrap ErrRestart, which the caller must see.
 func (b *Broker) findFailure() error {
-	if b.metaClient.Raft() != nil {
-		if failure := b.guard.raftFailure(); failure != nil {
-			b.lifecycle.fail(failure)
+	if b.meta.Raft() != nil {
+		if failure := b.guard.RaftFailure(); failure != nil {
+			b.life.Fail(failure)
 		}
 	}
 	return b.Err()
@@ -219,22 +227,22 @@ func (b *Broker) findFailure() error {
 // startBackground starts the goroutines that run until Close.
 func (b *Broker) startBackground() {
 	for _, run := range []func(){
-		func() { b.reconciler.run(b.joined) },
-		b.storage.runCheckpoints,
-		b.cleaner.runRetention,
-		b.cleaner.runCompaction,
-		b.registrar.runEpochUpdates,
+		func() { b.reconciler.Run(b.joined) },
+		b.storage.RunCheckpoints,
+		b.cleaner.RunRetention,
+		b.cleaner.RunCompaction,
+		b.registrar.RunEpochUpdates,
 		b.watchForFailure,
-		b.membership.run,
-		b.heartbeats.run,
-		b.resyncer.run,
-		b.resyncer.runScrubber,
-		b.watermarks.run,
-		b.monitor.run,
-		b.restorer.run,
+		b.membership.Run,
+		b.heartbeats.Run,
+		b.resyncer.Run,
+		b.resyncer.RunScrubber,
+		b.watermarks.Run,
+		b.monitor.Run,
+		b.restorer.Run,
 		b.runArchiver,
-		b.trash.run,
-		b.txnRouter.runFedTransactionAborts,
+		b.trash.Run,
+		b.txns.RunFedTransactionAborts,
 	} {
 		b.background.Go(run)
 	}
@@ -251,18 +259,18 @@ func (b *Broker) watchForFailure() {
 	for {
 		select {
 		case <-b.storage.WAL().Failed():
-			b.lifecycle.fail(b.storage.WAL().Err())
-		case <-b.metaClient.Raft().Failed():
-			b.lifecycle.fail(b.guard.raftFailure())
-		case <-b.lifecycle.Quit():
+			b.life.Fail(b.storage.WAL().Err())
+		case <-b.meta.Raft().Failed():
+			b.life.Fail(b.guard.RaftFailure())
+		case <-b.life.Quit():
 		case <-ticker.C:
-			b.clock.checkTrusted() // keeps the result of Clock current
-			walDir := b.dir.Path(datadir.WALDir)
+			b.clock.CheckTrusted() // keeps the result of Clock current
+			walDir := b.env.Dir.Path(datadir.WALDir)
 			// Only a missing directory is fatal. Any other error of Stat does not prove that the path is gone.
-			if _, err := b.fs.Stat(walDir); !errors.Is(err, fs.ErrNotExist) {
+			if _, err := b.env.FS.Stat(walDir); !errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
-			b.lifecycle.fail(permanentErrorf("%s is gone: the data directory was removed, moved or unmounted while "+
+			b.life.Fail(node.PermanentErrorf("%s is gone: the data directory was removed, moved or unmounted while "+
 				"the node was running; records acknowledged since then are not at that path: restore the directory "+
 				"and restart the node", walDir))
 		}
@@ -285,27 +293,27 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.archiver != nil && len(b.Image().Brokers) == 1 {
 		b.FlushArchive()
 	}
-	b.lifecycle.beginClose()
+	b.life.BeginClose()
 	b.background.Wait()
-	b.lease.stopKeeper()
+	b.lease.StopKeeper()
 	// The coordinators and replication append to the logs, so they stop before the logs are closed.
-	b.coordinators.close()
+	b.coordinators.Close()
 	if b.replication.Manager() != nil {
 		b.replication.Manager().Close()
 	}
 	if b.Err() != nil {
 		// After a failure the state in memory may not match the disk, so no checkpoint is written.
 		if err := b.releaseResources(ctx); err != nil {
-			b.logger.Warn("error while closing the failed node", "error", err) // usually the failure itself
+			b.env.Logger.Warn("error while closing the failed node", "error", err) // usually the failure itself
 		}
 		return nil
 	}
 	var errs []error
-	for _, l := range b.logs.openLogs() {
+	for _, l := range b.logs.OpenLogs() {
 		errs = append(errs, l.Close())
 	}
 	// The last checkpoint follows the closing of the logs, so that it covers their final state.
-	errs = append(errs, b.storage.checkpoint())
+	errs = append(errs, b.storage.Checkpoint())
 	return errors.Join(append(errs, b.releaseResources(ctx))...)
 }
 
@@ -314,25 +322,19 @@ func (b *Broker) close(ctx context.Context) error {
 func (b *Broker) releaseResources(ctx context.Context) error {
 	var errs []error
 	// The probes and the controller use the network and Raft, so they stop first.
-	b.guard.stopProbes()
+	b.guard.StopProbes()
 	b.reportStop(ctx, cmp.Or(b.Err(), b.exitCause))
-	b.storage.stopWriters()
-	b.lease.stopController()
-	if b.network != nil {
-		b.network.Close()
+	b.storage.StopWriters()
+	b.lease.StopController()
+	if b.env.Network != nil {
+		b.env.Network.Close()
 	}
-	if raft := b.metaClient.Raft(); raft != nil {
+	if raft := b.meta.Raft(); raft != nil {
 		errs = append(errs, raft.Stop())
 	}
 	if b.storage.WAL() != nil {
 		errs = append(errs, b.storage.WAL().Close())
 	}
 	// The directory lock is released last, so that no other process opens files that this one may still write.
-	return errors.Join(append(errs, b.dir.Close())...)
+	return errors.Join(append(errs, b.env.Dir.Close())...)
 }
-
-// Groups returns the group coordinator.
-func (b *Broker) Groups() *coordinator.Coordinator { return b.coordinators.Groups() }
-
-// Transactions returns the transaction coordinator.
-func (b *Broker) Transactions() *coordinator.TxnCoordinator { return b.coordinators.Transactions() }

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/partition"
 )
@@ -41,35 +42,35 @@ func openArchiveStore(o Options) (store.Store, error) {
 
 func (b *Broker) newArchiver(s store.Store, timing archiver.Timing) *archiver.Archiver {
 	return archiver.New(archiver.Options{
-		NodeID: b.nodeID, Store: s, Logger: b.logger, Timing: timing, Now: b.clock.now, Config: b.Config,
-		Image: b.Image, Logs: b.logs.openLogs, Replica: b.logs.openLog, Incident: b.incidents.report,
-		IsDiskLow: b.space.isLow, Commit: b.commitForArchive,
+		NodeID: b.env.NodeID, Store: s, Logger: b.env.Logger, Timing: timing, Now: b.clock.Now, Config: b.Config,
+		Image: b.Image, Logs: b.logs.OpenLogs, Replica: b.logs.OpenLog, Incident: b.incidents.Report,
+		IsDiskLow: b.space.IsLow, Commit: b.commitForArchive,
 		Controller: func() int32 {
-			if !b.lifecycle.isRegistered() {
+			if !b.life.IsRegistered() {
 				return -1 // the partitions of this node have no leader epochs yet
 			}
 			return b.Controller()
 		},
 		Call: func(ctx context.Context, node int32, request []byte) ([]byte, error) {
-			if b.network == nil {
+			if b.env.Network == nil {
 				return nil, peer.ErrUnknownNode
 			}
-			return b.network.Archive(ctx, node, request)
+			return b.env.Network.Archive(ctx, node, request)
 		},
 		Leader: func(t *metadata.Topic, index int32) *partition.Log {
-			if !b.lifecycle.isRegistered() {
+			if !b.life.IsRegistered() {
 				return nil
 			}
-			l, _ := b.leaders.lookup(t, index) // the points say which partitions have no leader
+			l, _ := b.leaders.Lookup(t, index) // the points say which partitions have no leader
 			return l.Log
 		},
 	})
 }
 
 func (b *Broker) commitForArchive(ctx context.Context, command proto.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, reconcileTimeout)
+	ctx, cancel := context.WithTimeout(ctx, node.ReconcileTimeout)
 	defer cancel()
-	_, err := b.metaClient.commit(ctx, command)
+	_, err := b.meta.Commit(ctx, command)
 	return err
 }
 
@@ -84,7 +85,7 @@ func (b *Broker) withArchive(env *partition.Env) *partition.Env {
 // runArchiver archives until the node fails or closes.
 func (b *Broker) runArchiver() {
 	if b.archiver != nil {
-		b.archiver.Run(b.lifecycle.Alive())
+		b.archiver.Run(b.life.Alive())
 	}
 }
 
@@ -99,24 +100,24 @@ func (b *Broker) checkArchiveUnused(ctx context.Context) error {
 	newest, err := archive.NewestManifests(ctx, b.archiver.Store)
 	if err != nil {
 		// The writer checks again before its first manifest.
-		b.logger.Warn("cannot check that the archive is unused", "error", err)
+		b.env.Logger.Warn("cannot check that the archive is unused", "error", err)
 	}
 	if len(newest) == 0 {
 		return nil
 	}
-	return permanentErrorf("%s is empty, but chronik.archive.url %s holds the archive of another cluster: "+
+	return node.PermanentErrorf("%s is empty, but chronik.archive.url %s holds the archive of another cluster: "+
 		"check that the data directory is mounted; to restore that cluster, add --restore with this URL; "+
-		"to create a new one, give it a URL of its own", b.dir.Path(), b.static.ArchiveURL())
+		"to create a new one, give it a URL of its own", b.env.Dir.Path(), b.env.Static.ArchiveURL())
 }
 
 // FlushArchive archives everything that was committed before the call, for a clean shutdown. It waits a few seconds at
 // most, and logs a failure.
 func (b *Broker) FlushArchive() {
-	if b.archiver == nil || b.Err() != nil || !b.lifecycle.isRegistered() || b.lease.hasLostQuorum() {
+	if b.archiver == nil || b.Err() != nil || !b.life.IsRegistered() || b.lease.HasLostQuorum() {
 		return
 	}
-	if err := b.archiver.Flush(b.lifecycle.Alive()); err != nil {
-		b.logger.Warn("the archive may lack the newest changes until the cluster uploads them", "error", err)
+	if err := b.archiver.Flush(b.life.Alive()); err != nil {
+		b.env.Logger.Warn("the archive may lack the newest changes until the cluster uploads them", "error", err)
 	}
 }
 
@@ -135,16 +136,16 @@ func (b *Broker) missingArchiveConditions() []condition.Condition {
 		return nil
 	}
 	return []condition.Condition{{
-		Kind: condition.ArchiveStopped, Level: condition.Warning, Node: b.nodeID, Count: 1,
+		Kind: condition.ArchiveStopped, Level: condition.Warning, Node: b.env.NodeID, Count: 1,
 		Text: fmt.Sprintf("no backup is written: the cluster has an archive, but node %d has no chronik.archive.url",
-			b.nodeID),
+			b.env.NodeID),
 		Next: "set chronik.archive.url on every node; to do without a backup, run: " +
 			"chronik config set cluster chronik.archive.enable=false",
 	}}
 }
 
 func (b *Broker) noArchiveError() error {
-	return errorf(kerr.InvalidRequest, "node %d has no archive: set chronik.archive.url on every node", b.nodeID)
+	return node.Errorf(kerr.InvalidRequest, "node %d has no archive: set chronik.archive.url on every node", b.env.NodeID)
 }
 
 // checkArchive implements the operation check-archive.
@@ -154,10 +155,10 @@ func (b *Broker) checkArchive(ctx context.Context, _ struct{}, apply bool) (r op
 	}
 	if apply {
 		if err := b.archiver.Check(ctx); err != nil {
-			return r, errorf(kerr.InvalidRequest, "%v; run %s", err, condition.ArchiveStatusCommand)
+			return r, node.Errorf(kerr.InvalidRequest, "%v; run %s", err, condition.ArchiveStatusCommand)
 		}
 	}
-	return operation.CheckArchiveResult{URL: b.static.ArchiveURL()}, nil
+	return operation.CheckArchiveResult{URL: b.env.Static.ArchiveURL()}, nil
 }
 
 // takeOverArchive implements the operation take-over.
@@ -167,10 +168,10 @@ func (b *Broker) takeOverArchive(ctx context.Context, _ struct{}, apply bool) (o
 	}
 	r, err := b.archiver.TakeOver(ctx, apply)
 	if err != nil {
-		return operation.TakeOverResult{}, errorf(kerr.InvalidRequest, "%v", err)
+		return operation.TakeOverResult{}, node.Errorf(kerr.InvalidRequest, "%v", err)
 	}
 	return operation.TakeOverResult{
-		URL: b.static.ArchiveURL(), Needed: r.GetNeeded(), Stopped: r.GetStopped(), Manifest: r.GetManifest(),
+		URL: b.env.Static.ArchiveURL(), Needed: r.GetNeeded(), Stopped: r.GetStopped(), Manifest: r.GetManifest(),
 		ClusterID: r.GetClusterId(), AgeMS: r.GetAgeMs(),
 	}, nil
 }

@@ -18,14 +18,14 @@ func (b *Broker) ArchiveReport() *archivereport.Report {
 		return nil
 	}
 	r := &archivereport.Report{
-		KeyFile: b.static.ArchiveKeyFile(), LagSeconds: s.Lag.Seconds(), Writer: s.Writer, Manifest: s.Head,
+		KeyFile: b.env.Static.ArchiveKeyFile(), LagSeconds: s.Lag.Seconds(), Writer: s.Writer, Manifest: s.Head,
 		Error: s.Error, Stopped: s.Stopped, Gaps: s.Gaps, OpenGaps: s.OpenGaps,
 		IsWriter: s.IsWriter, PendingBases: s.PendingBases, Requests: map[string]archivereport.Usage{},
 		Excluded: s.Excluded,
 	}
 	r.FullCheck = s.FullCheck
 	// The URL is valid unless a test has supplied the store.
-	if location, err := store.ParseURL(b.static.ArchiveURL()); err == nil {
+	if location, err := store.ParseURL(b.env.Static.ArchiveURL()); err == nil {
 		r.URL = location.String()
 	}
 	if s.SummaryHead > 0 {

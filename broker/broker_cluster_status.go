@@ -10,6 +10,7 @@ import (
 
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 )
 
 // AdminEndpoint is the listener name under which a node registers the address of its admin endpoint. It cannot collide
@@ -63,15 +64,15 @@ type ClusterNode struct {
 
 // Cluster summarizes all nodes and partitions of the cluster.
 func (b *Broker) Cluster(ctx context.Context) ClusterStatus {
-	image, raft := b.Image(), b.metaClient.Raft().Status()
-	st := ClusterStatus{Stale: b.lease.hasLostQuorum()}
+	image, raft := b.Image(), b.meta.Raft().Status()
+	st := ClusterStatus{Stale: b.lease.HasLostQuorum()}
 	nodes := map[int32]*ClusterNode{}
 	for id, r := range image.Brokers {
 		n := &ClusterNode{
-			ID: id, Peer: r.Peer, Rack: r.Rack, Member: r.Member, Fenced: r.Fenced, DiskFull: b.space.isFull(id),
-			Responsive: b.heartbeats.isResponsive(id), MetadataLag: -1,
+			ID: id, Peer: r.Peer, Rack: r.Rack, Member: r.Member, Fenced: r.Fenced, DiskFull: b.space.IsFull(id),
+			Responsive: b.heartbeats.IsResponsive(id), MetadataLag: -1,
 		}
-		if id == b.nodeID {
+		if id == b.env.NodeID {
 			n.Member = raft.MemberID // metadata format 1 does not record it
 		}
 		n.IsController = n.Member == raft.Leader && n.Member != 0
@@ -103,7 +104,7 @@ func (b *Broker) presence(image *metadata.Image) func(node int32) condition.Pres
 		switch r := image.Brokers[node]; {
 		case r == nil || r.Fenced:
 			return condition.Absent
-		case b.space.isFull(node):
+		case b.space.IsFull(node):
 			return condition.DiskFull
 		}
 		return condition.Present
@@ -150,7 +151,7 @@ func (st *ClusterStatus) countPartitions(
 func (b *Broker) addFollowerLag(ctx context.Context, nodes map[int32]*ClusterNode) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	raft := b.metaClient.Raft()
+	raft := b.meta.Raft()
 	if members, err := raft.Members(ctx); err == nil { // it fails if the node is stopping
 		last := raft.Status().LastIndex
 		for _, m := range members {
@@ -164,11 +165,11 @@ func (b *Broker) addFollowerLag(ctx context.Context, nodes map[int32]*ClusterNod
 	if b.replication.Manager() == nil {
 		return
 	}
-	for _, l := range b.logs.openLogs() {
-		if b.isHidden(l.Identity().ID) {
+	for _, l := range b.logs.OpenLogs() {
+		if b.meta.IsHidden(l.Identity().ID) {
 			continue
 		}
-		state, _ := b.replication.Manager().State(replicaID(l))
+		state, _ := b.replication.Manager().State(node.ReplicaID(l))
 		for _, f := range state.Followers {
 			if n := nodes[f.Node]; n != nil && f.End >= 0 {
 				n.Lag += max(0, l.Status().LogEnd-f.End)

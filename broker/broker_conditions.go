@@ -11,6 +11,7 @@ import (
 
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 )
 
 // maxConditionsPerKind limits how many conditions of one kind a node describes individually.
@@ -19,8 +20,8 @@ const maxConditionsPerKind = 10
 // Conditions returns the problems of this node and its cluster that have no metric of their own, most severe first.
 // It waits neither for other nodes nor for the WAL.
 func (b *Broker) Conditions() []condition.Condition {
-	all := slices.Concat(b.monitor.blockedRetention(), b.findFailedCoordinators(), b.findCorruptBatches(),
-		b.heartbeats.stopConditions())
+	all := slices.Concat(b.monitor.BlockedRetention(), b.findFailedCoordinators(), b.findCorruptBatches(),
+		b.heartbeats.StopConditions())
 	if b.processConditions != nil {
 		all = append(all, b.processConditions()...)
 	}
@@ -29,16 +30,16 @@ func (b *Broker) Conditions() []condition.Condition {
 	} else {
 		all = append(all, b.missingArchiveConditions()...)
 	}
-	if b.lease.hasLostQuorum() {
+	if b.lease.HasLostQuorum() {
 		all = append(all, b.describeLostQuorum())
 	} else {
 		image := b.Image()
-		all = slices.Concat(all, b.monitor.hangingTransactions(), findUnsyncedReplicas(image, b.nodeID),
-			findDuplicateAddresses(image), findStalledReassignments(image, b.presence(image), b.topicMinISR))
+		all = slices.Concat(all, b.monitor.HangingTransactions(), findUnsyncedReplicas(image, b.env.NodeID),
+			findDuplicateAddresses(image), findStalledReassignments(image, b.presence(image), b.meta.TopicMinISR))
 	}
 	for i := range all {
 		if all[i].Node != condition.ClusterWide {
-			all[i].Node = b.nodeID
+			all[i].Node = b.env.NodeID
 		}
 	}
 	condition.Sort(all)
@@ -47,7 +48,7 @@ func (b *Broker) Conditions() []condition.Condition {
 
 // RefreshConditions looks for hanging transactions now, instead of within the next seconds. It returns when that is
 // done or when ctx ends.
-func (b *Broker) RefreshConditions(ctx context.Context) { b.monitor.refresh(ctx) }
+func (b *Broker) RefreshConditions(ctx context.Context) { b.monitor.Refresh(ctx) }
 
 // findFailedCoordinators reports the partitions of internal topics that are online but could not be loaded.
 func (b *Broker) findFailedCoordinators() (all []condition.Condition) {
@@ -70,8 +71,8 @@ func (b *Broker) findFailedCoordinators() (all []condition.Condition) {
 // findCorruptBatches reports the corruption that reads have found in partitions that no other replica can repair. In an
 // internal topic, it makes the coordinator fail, which is reported instead.
 func (b *Broker) findCorruptBatches() (all []condition.Condition) {
-	for _, l := range b.logs.openLogs() {
-		if offset, found := l.CorruptBatch(); found && !l.Config().Internal && !b.isHidden(l.Identity().ID) {
+	for _, l := range b.logs.OpenLogs() {
+		if offset, found := l.CorruptBatch(); found && !l.Config().Internal && !b.meta.IsHidden(l.Identity().ID) {
 			all = append(all, condition.Condition{
 				Kind: condition.BatchCorrupt, Level: condition.Critical, Count: 1, Topics: []string{l.Identity().Topic},
 				Text: fmt.Sprintf("the batch at offset %d of %s is corrupt, so consumers fail there", offset, l.Name()),
@@ -84,19 +85,19 @@ func (b *Broker) findCorruptBatches() (all []condition.Condition) {
 
 // diagnoseStep returns the next step for a condition that corruption on this node causes.
 func (b *Broker) diagnoseStep() string {
-	return fmt.Sprintf("on node %d: %s", b.nodeID, b.doctorCommand())
+	return fmt.Sprintf("on node %d: %s", b.env.NodeID, b.env.DoctorCommand())
 }
 
 func (b *Broker) describeLostQuorum() condition.Condition {
 	cause := "a majority of the controller quorum is down or unreachable"
-	if err := b.lease.checkDiskStall(); err != nil {
+	if err := b.lease.CheckDiskStall(); err != nil {
 		cause = err.Error()
 	}
 	return condition.Condition{
 		Kind: condition.NoQuorum, Level: condition.Critical, Count: 1,
 		Text: cause + ", so this node accepts no writes to replicated partitions and does not know the state of the " +
 			"cluster",
-		Next: statusCommand,
+		Next: node.StatusCommand,
 	}
 }
 
@@ -147,7 +148,8 @@ func selectPartitions(
 func findUnsyncedReplicas(image *metadata.Image, nodeID int32) []condition.Condition {
 	var unsynced partitionSet
 	selectPartitions(image, func(p *metadata.Partition) bool {
-		return slices.Contains(p.Replicas, nodeID) && !slices.Contains(p.ISR, nodeID) && !slices.Contains(p.Joining, nodeID)
+		return slices.Contains(p.Replicas, nodeID) && !slices.Contains(p.ISR, nodeID) &&
+			!slices.Contains(p.Joining, nodeID)
 	}, func(t *metadata.Topic, index int) { unsynced.add(t.Name, index) })
 	if unsynced.names.Count == 0 {
 		return nil
@@ -155,7 +157,7 @@ func findUnsyncedReplicas(image *metadata.Image, nodeID int32) []condition.Condi
 	return []condition.Condition{{
 		Kind: condition.NotInSync, Level: condition.Warning, Node: nodeID, Count: unsynced.names.Count,
 		Topics: unsynced.topics, Text: fmt.Sprintf("not yet in sync: outside the ISR of %s", &unsynced),
-		Next: statusCommand,
+		Next: node.StatusCommand,
 	}}
 }
 

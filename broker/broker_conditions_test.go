@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
@@ -134,7 +135,7 @@ func TestBlockedRetention(t *testing.T) {
 			t.Fatal(err)
 		}
 		done := make(chan error, 1)
-		b.Append(LeaderLog{Log: l, Epoch: l.LeaderEpoch()}, raw, AppendOptions{},
+		b.Append(serving.LeaderLog{Log: l, Epoch: l.LeaderEpoch()}, raw, AppendOptions{},
 			func(_ partition.Appended, err error) { done <- err })
 		if err := <-done; err != nil {
 			t.Fatal(err)
@@ -143,10 +144,10 @@ func TestBlockedRetention(t *testing.T) {
 	future := b.mustCreate(t, "future")
 	appendAt(future, 400*24*time.Hour)
 	appendAt(b.mustCreate(t, "skewed"), 10*time.Minute)
-	if err := b.storage.checkpoint(); err != nil { // writes the records to their segments
+	if err := b.storage.Checkpoint(); err != nil { // writes the records to their segments
 		t.Fatal(err)
 	}
-	b.monitor.scanRetention()
+	b.monitor.ScanRetention()
 	got := b.conditionsOf(condition.RetentionBlocked)
 	if len(got) != 1 || !strings.HasSuffix(got[0].Next, "delete-records future --partition 0 --before 1") {
 		t.Fatalf("%+v", got)

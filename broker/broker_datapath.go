@@ -6,34 +6,36 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
 
 // Log returns the log of a partition that this node leads.
-func (b *Broker) Log(topic string, index int32) (LeaderLog, error) {
-	return b.leaders.lookupByName(topic, index)
+func (b *Broker) Log(topic string, index int32) (serving.LeaderLog, error) {
+	return b.leaders.LookupByName(topic, index)
 }
 
 // LogByID is like Log, but takes a topic ID.
-func (b *Broker) LogByID(id [16]byte, index int32) (LeaderLog, error) {
+func (b *Broker) LogByID(id [16]byte, index int32) (serving.LeaderLog, error) {
 	t := b.Image().VisibleTopic(id)
 	if t == nil {
-		return LeaderLog{}, wrapErrorf(ErrStaleMetadata, kerr.UnknownTopicID, "no topic has this id")
+		return serving.LeaderLog{}, node.WrapErrorf(node.ErrStaleMetadata, kerr.UnknownTopicID, "no topic has this id")
 	}
-	return b.leaders.lookup(t, index)
+	return b.leaders.Lookup(t, index)
 }
 
 // Replica returns the log of a partition that has a replica on this node, whether it leads or follows.
 func (b *Broker) Replica(topic string, index int32) (*partition.Log, error) {
-	t, _, err := findPartition(b.Image(), TopicPartition{topic, index})
+	t, _, err := node.FindPartition(b.Image(), node.TopicPartition{Topic: topic, Partition: index})
 	if err != nil {
 		return nil, err
 	}
-	l := b.logs.openLog(ident.TopicPartition{TopicID: t.ID, Partition: index})
+	l := b.logs.OpenLog(ident.TopicPartition{TopicID: t.ID, Partition: index})
 	if l == nil {
-		return nil, b.leaders.notOpenError(t, index)
+		return nil, b.leaders.NotOpenError(t, index)
 	}
 	return l, nil
 }
@@ -41,17 +43,17 @@ func (b *Broker) Replica(topic string, index int32) (*partition.Log, error) {
 // CheckHighWatermark returns OFFSET_NOT_AVAILABLE until the high watermark of a partition covers everything that
 // earlier leaders committed. Until then a new leader knows neither where the log ends for consumers nor which offsets
 // groups have committed.
-func (b *Broker) CheckHighWatermark(l LeaderLog) error {
+func (b *Broker) CheckHighWatermark(l serving.LeaderLog) error {
 	if !l.Replicated || b.replication.Manager() == nil {
 		return nil
 	}
-	return asErrorOrNil(b.replication.Manager().CheckWatermarkCurrent(replicaID(l.Log)))
+	return node.AsErrorOrNil(b.replication.Manager().CheckWatermarkCurrent(node.ReplicaID(l.Log)))
 }
 
 // UnservedPartitions returns the partitions of a topic that this node leads but does not serve, because they are
 // offline or not open yet. Clients see them without a leader, so that they wait for new metadata instead of retrying.
 func (b *Broker) UnservedPartitions(t *metadata.Topic) map[int32]bool {
-	return b.logs.unserved(t, b.nodeID)
+	return b.logs.Unserved(t, b.env.NodeID)
 }
 
 // AppendOptions control an append.
@@ -73,15 +75,15 @@ type AppendOptions struct {
 // Append writes a produce payload to a log. It calls done exactly once: from this goroutine if the payload is rejected,
 // otherwise after the fsync. The error is an *Error. The caller may reuse records when Append returns. If too few
 // replicas are in sync, an append with acks=all is rejected before anything is written.
-func (b *Broker) Append(l LeaderLog, records []byte, o AppendOptions, done func(partition.Appended, error)) {
+func (b *Broker) Append(l serving.LeaderLog, records []byte, o AppendOptions, done func(partition.Appended, error)) {
 	// All admission checks run before the log assigns offsets, so a client can retry after these errors without
 	// creating duplicates.
-	err := b.space.admit(len(records))
+	err := b.space.Admit(len(records))
 	if err == nil {
-		err = b.storage.waitForWALSpace()
+		err = b.storage.WaitForWALSpace()
 	}
 	if err == nil && l.Replicated && !o.LeaderOnly {
-		err = b.leaders.checkMinISR(l)
+		err = b.leaders.CheckMinISR(l)
 	}
 	if err != nil {
 		done(partition.Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: -1}, err)
@@ -93,8 +95,8 @@ func (b *Broker) Append(l LeaderLog, records []byte, o AppendOptions, done func(
 		InTxn: o.InTxn, TxnVerifiedAt: o.TxnVerifiedAt, FirstSequence: o.FirstSequence,
 	}
 	l.Append(records, info, func(a partition.Appended, err error) {
-		b.registrar.observeAppend(err)
-		done(a, asErrorOrNil(err))
+		b.registrar.ObserveAppend(err)
+		done(a, node.AsErrorOrNil(err))
 	})
 	if o.CommitInline {
 		b.storage.WAL().Commit()
@@ -103,13 +105,14 @@ func (b *Broker) Append(l LeaderLog, records []byte, o AppendOptions, done func(
 
 // DeleteRecords moves the log start offset to upTo, or to the high watermark if upTo is -1 (KIP-107). done receives the
 // new log start offset once the whole ISR has fsynced it, or an error at the deadline of ctx.
-func (b *Broker) DeleteRecords(ctx context.Context, l LeaderLog, upTo int64, done func(int64, error)) {
+func (b *Broker) DeleteRecords(ctx context.Context, l serving.LeaderLog, upTo int64, done func(int64, error)) {
 	if l.Config().Internal {
-		done(-1, errorf(kerr.InvalidTopicException, "records of the internal partition %s cannot be deleted", l.Name()))
+		done(-1,
+			node.Errorf(kerr.InvalidTopicException, "records of the internal partition %s cannot be deleted", l.Name()))
 		return
 	}
 	if !l.Config().Delete {
-		done(-1, errorf(kerr.PolicyViolation, "cleanup.policy of %s does not contain delete", l.Name()))
+		done(-1, node.Errorf(kerr.PolicyViolation, "cleanup.policy of %s does not contain delete", l.Name()))
 		return
 	}
 	if upTo == -1 {
@@ -117,7 +120,7 @@ func (b *Broker) DeleteRecords(ctx context.Context, l LeaderLog, upTo int64, don
 	}
 	// With other replicas, the result depends on followers that may never respond, so the wait needs a timeout.
 	if deadline, ok := ctx.Deadline(); ok && l.Replicated {
-		done = withReplicationTimeout(time.Until(deadline), -1, done)
+		done = serving.WithReplicationTimeout(time.Until(deadline), -1, done)
 	}
-	l.DeleteRecords(upTo, func(start int64, err error) { done(start, asErrorOrNil(err)) })
+	l.DeleteRecords(upTo, func(start int64, err error) { done(start, node.AsErrorOrNil(err)) })
 }

@@ -21,11 +21,11 @@ type EventCounts struct {
 
 // EventCounts returns the current counts.
 func (b *Broker) EventCounts() EventCounts {
-	partitions := b.metaClient.partitionCounts()
-	cleaned := b.cleaner.counts()
+	partitions := b.meta.PartitionCounts()
+	cleaned := b.cleaner.Counts()
 	return EventCounts{
 		Rebalances:          b.Groups().Rebalances(),
-		ControllerElections: b.metaClient.Raft().Status().ElectionsWon,
+		ControllerElections: b.meta.Raft().Status().ElectionsWon,
 		LeaderElections:     partitions.LeaderElections,
 		ISRShrinks:          partitions.ISRShrinks,
 		ISRExpands:          partitions.ISRExpands,

@@ -13,19 +13,19 @@ import (
 func (b *Broker) MeasureLag(ctx context.Context, positions []lag.Position) map[lag.Position]lag.Measurement {
 	ask := func(ctx context.Context, node int32, r *peerpb.BacklogsRequest) (*peerpb.BacklogsResponse, error) {
 		switch {
-		case node == b.nodeID:
+		case node == b.env.NodeID:
 			return b.measureBacklogs(r), nil
-		case b.network == nil:
+		case b.env.Network == nil:
 			return nil, peer.ErrUnknownNode
 		}
-		return b.network.Backlogs(ctx, node, r)
+		return b.env.Network.Backlogs(ctx, node, r)
 	}
 	return lag.Collect(ctx, b.Image(), positions, ask)
 }
 
 // measureBacklogs responds to a group coordinator, for the partitions that this node leads.
 func (b *Broker) measureBacklogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsResponse {
-	return b.lagMeter.Measure(r, b.logForLag, b.clock.now())
+	return b.lagMeter.Measure(r, b.logForLag, b.clock.Now())
 }
 
 // logForLag returns the log of a partition that this node leads, once its high watermark is current.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/operation"
 )
 
@@ -12,13 +13,13 @@ import (
 func (b *Broker) AwaitRestore(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(b.lifecycle.Alive(), cancel)()
+	defer context.AfterFunc(b.life.Alive(), cancel)()
 	var err error
-	for round := b.rounds.latest(); err == nil && b.Image().Restore != nil; round = b.rounds.latest() {
-		err = b.rounds.awaitNext(ctx, round)
+	for round := b.rounds.Latest(); err == nil && b.Image().Restore != nil; round = b.rounds.Latest() {
+		err = b.rounds.AwaitNext(ctx, round)
 	}
 	if err == nil {
-		err = b.awaitReconciled(ctx)
+		err = b.meta.AwaitReconciled(ctx)
 	}
 	switch {
 	case b.Err() != nil:
@@ -29,14 +30,14 @@ func (b *Broker) AwaitRestore(ctx context.Context) error {
 	return err
 }
 
-// RestoreProgress returns the progress of the restore of the cluster.
-func (b *Broker) RestoreProgress() RestoreProgress { return b.restorer.clusterProgress() }
+// restorer.Progress returns the progress of the restore of the cluster.
+func (b *Broker) RestoreProgress() restorer.Progress { return b.restorer.ClusterProgress() }
 
 // checkRestoreRoom implements the operation check-room.
 func (b *Broker) checkRestoreRoom(_ context.Context, needs operation.Needs, _ bool) (room operation.Room, _ error) {
-	if bytes, hasReplica := needs.NodeBytes[b.nodeID]; hasReplica {
-		if err := b.restorer.admitTopic(bytes, nil); err != nil {
-			room.Shortage = fmt.Sprintf("node %d: %v", b.nodeID, err)
+	if bytes, hasReplica := needs.NodeBytes[b.env.NodeID]; hasReplica {
+		if err := b.restorer.AdmitTopic(bytes, nil); err != nil {
+			room.Shortage = fmt.Sprintf("node %d: %v", b.env.NodeID, err)
 		}
 	}
 	return room, nil

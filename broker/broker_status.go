@@ -7,9 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -36,7 +39,7 @@ const maxUnservedListed = 10
 
 // Health reports whether the node is live and ready.
 func (b *Broker) Health() Health {
-	h := Health{Live: true, Ready: b.lifecycle.isReady()}
+	h := Health{Live: true, Ready: b.life.IsReady()}
 	if err := b.Err(); err != nil {
 		return Health{Reasons: []string{err.Error()}}
 	}
@@ -55,16 +58,16 @@ func (b *Broker) Health() Health {
 }
 
 // DiskFullReason returns why produce requests are rejected for lack of disk space, or "" if they are accepted.
-func (b *Broker) DiskFullReason() string { return b.space.fullReason() }
+func (b *Broker) DiskFullReason() string { return b.space.FullReason() }
 
 // Clock reports whether this node distrusts its wall clock.
-func (b *Broker) Clock() ClockStatus { return b.clock.status() }
+func (b *Broker) Clock() guard.ClockStatus { return b.clock.Status() }
 
 // Report returns what recovery found at startup.
 func (b *Broker) Report() *recovery.Report { return b.storage.Report() }
 
 // BlockedReplicas lists the replicas of this node that wait for another node or for an operator.
-func (b *Broker) BlockedReplicas() []BlockedReplica { return b.replication.blockedReplicas() }
+func (b *Broker) BlockedReplicas() []serving.BlockedReplica { return b.replication.BlockedReplicas() }
 
 // describeUnserved lists what this node rejects although it is ready.
 func (b *Broker) describeUnserved() (lines []string) {
@@ -73,7 +76,7 @@ func (b *Broker) describeUnserved() (lines []string) {
 	}
 	blocked := b.BlockedReplicas()
 	for _, r := range blocked[:min(len(blocked), maxUnservedListed)] {
-		lines = append(lines, fmt.Sprintf("%s is blocked: %s; run %s", r.name(), r.Reason, statusCommand))
+		lines = append(lines, fmt.Sprintf("%s is blocked: %s; run %s", r.Name(), r.Reason, node.StatusCommand))
 	}
 	offline := b.OfflinePartitions()
 	for i := range offline {
@@ -107,11 +110,11 @@ type PartitionStatus struct {
 
 // Partitions returns the partitions of visible topics on this node, sorted by topic and index.
 func (b *Broker) Partitions() []PartitionStatus {
-	logs, image := b.logs.openLogs(), b.Image()
+	logs, image := b.logs.OpenLogs(), b.Image()
 	out := make([]PartitionStatus, 0, len(logs))
 	for _, l := range logs {
 		id, st := l.Identity(), l.Status()
-		if b.isHidden(id.ID) {
+		if b.meta.IsHidden(id.ID) {
 			continue
 		}
 		p := PartitionStatus{
@@ -120,13 +123,13 @@ func (b *Broker) Partitions() []PartitionStatus {
 			Size: st.Size, Internal: l.Config().Internal, Traffic: st.Traffic,
 		}
 		if st.Err != nil {
-			p.OfflineReason, p.Command = st.Err.Error(), b.doctorCommand()
+			p.OfflineReason, p.Command = st.Err.Error(), b.env.DoctorCommand()
 		}
-		if _, assigned := partitionByID(image, replicaID(l)); assigned != nil {
-			p.IsLeader, p.Replicas, p.ISR = assigned.Leader == b.nodeID, assigned.Replicas, assigned.ISR
+		if _, assigned := node.PartitionByID(image, node.ReplicaID(l)); assigned != nil {
+			p.IsLeader, p.Replicas, p.ISR = assigned.Leader == b.env.NodeID, assigned.Replicas, assigned.ISR
 		}
 		if p.IsLeader && b.replication.Manager() != nil {
-			state, _ := b.replication.Manager().State(replicaID(l))
+			state, _ := b.replication.Manager().State(node.ReplicaID(l))
 			p.Followers = state.Followers
 		}
 		out = append(out, p)
@@ -144,13 +147,13 @@ func comparePartitions(x, y PartitionStatus) int {
 
 // describeOfflineEntries returns the partitions that the log table lists as offline.
 func (b *Broker) describeOfflineEntries(image *metadata.Image) (out []PartitionStatus) {
-	for id, e := range b.logs.offlineEntries() {
-		if b.isHidden(id.TopicID) {
+	for id, e := range b.logs.OfflineEntries() {
+		if b.meta.IsHidden(id.TopicID) {
 			continue
 		}
 		p := PartitionStatus{
 			TopicID: id.TopicID, Partition: id.Partition, LeaderEpoch: -1, LogStart: -1, HighWatermark: -1, LogEnd: -1,
-			OfflineReason: e.reason, Command: b.doctorCommand(),
+			OfflineReason: e.Reason, Command: b.env.DoctorCommand(),
 		}
 		if t := image.TopicsByID[id.TopicID]; t != nil {
 			p.Topic, p.Internal = t.Name, t.Internal
@@ -165,34 +168,34 @@ func (b *Broker) OfflinePartitions() []PartitionStatus {
 	out := b.describeOfflineEntries(b.Image())
 	add := func(topic string, id [16]byte, index int32, reason string) {
 		out = append(out, PartitionStatus{
-			Topic: topic, TopicID: id, Partition: index, OfflineReason: reason, Command: b.doctorCommand(),
+			Topic: topic, TopicID: id, Partition: index, OfflineReason: reason, Command: b.env.DoctorCommand(),
 		})
 	}
 	// A log that has failed stays among the open ones until the resyncer takes it, or for good if it is the only
 	// replica.
-	for _, l := range b.logs.openLogs() {
+	for _, l := range b.logs.OpenLogs() {
 		err := l.Err()
 		if err != nil && !errors.Is(err, partition.ErrClosed) && !errors.Is(err, partition.ErrDeleted) {
-			if id := l.Identity(); !b.isHidden(id.ID) {
+			if id := l.Identity(); !b.meta.IsHidden(id.ID) {
 				add(id.Topic, id.ID, id.Partition, err.Error())
 			}
 		}
 	}
 	// A partition that the reconciler could not create is not in the log table at all.
 	image := b.Image()
-	for id, cause := range b.rounds.latest().failed {
+	for id, cause := range b.rounds.Latest().Failed {
 		t := image.VisibleTopic(id)
 		if t == nil {
 			continue
 		}
 		for index := range int32(len(t.Partitions)) {
 			_, err := b.Replica(t.Name, index)
-			if err == nil || !slices.Contains(t.Partitions[index].Replicas, b.nodeID) {
+			if err == nil || !slices.Contains(t.Partitions[index].Replicas, b.env.NodeID) {
 				continue
 			}
 			listed := func(p PartitionStatus) bool { return p.TopicID == id && p.Partition == index }
 			if !slices.ContainsFunc(out, listed) {
-				add(t.Name, id, index, AsError(cause).Message)
+				add(t.Name, id, index, node.AsError(cause).Message)
 			}
 		}
 	}
@@ -208,11 +211,11 @@ type LogDir struct {
 
 // LogDir returns where the partition logs are, and how much disk space there is.
 func (b *Broker) LogDir() LogDir {
-	d := LogDir{Path: b.dir.Path(datadir.TopicsDir), Total: -1, Usable: -1}
-	if free, err := b.fs.Free(b.dir.Path()); err == nil {
+	d := LogDir{Path: b.env.Dir.Path(datadir.TopicsDir), Total: -1, Usable: -1}
+	if free, err := b.env.FS.Free(b.env.Dir.Path()); err == nil {
 		d.Usable = free
 	}
-	if total, err := vfs.DiskSize(b.dir.Path()); err == nil {
+	if total, err := vfs.DiskSize(b.env.Dir.Path()); err == nil {
 		d.Total = total
 	}
 	return d
@@ -245,14 +248,11 @@ func (b *Broker) Stats() Stats {
 	last.Partitions = nil
 	return Stats{
 		Started: b.started, RecoverySeconds: s.RecoverySeconds(),
-		WAL: s.WAL().Stats(), WALLiveBytes: s.WAL().LiveBytes(), WALMaxBytes: b.static.WALMaxBytes(),
+		WAL: s.WAL().Stats(), WALLiveBytes: s.WAL().LiveBytes(), WALMaxBytes: b.env.Static.WALMaxBytes(),
 		SyncedLSN: uint64(s.WAL().Synced()), NextLSN: uint64(s.WAL().Next()),
 		Checkpoint: last, Checkpoints: s.CheckpointCount(),
 		BulkWrittenBytes: uint64(s.LogEnv().BulkWriter.TotalBytes()), TailBytes: s.LogEnv().Pool.Used(),
-		TailLimit: s.LogEnv().Pool.Limit(), TrashBytes: b.trash.localSize(),
-		DiskFull: b.space.isLocalFull(), Traffic: b.logs.totalTraffic(), Incidents: b.incidents.countsByClass(),
+		TailLimit: s.LogEnv().Pool.Limit(), TrashBytes: b.trash.LocalSize(),
+		DiskFull: b.space.IsLocalFull(), Traffic: b.logs.TotalTraffic(), Incidents: b.incidents.CountsByClass(),
 	}
 }
-
-// Raft returns the state of this node's member of the controller quorum.
-func (b *Broker) Raft() RaftStatus { return b.metaClient.RaftStatus() }

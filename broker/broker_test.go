@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/segment"
@@ -17,7 +18,7 @@ import (
 
 // hasCode reports whether err is an *Error with the given code.
 func hasCode(err error, code *kerr.Error) bool {
-	var e *Error
+	var e *node.Error
 	return errors.As(err, &e) && e.Code == code.Code
 }
 
@@ -98,10 +99,10 @@ func TestReadiness(t *testing.T) {
 		t.Errorf("a second node: %v", err)
 	}
 	b.mustRegister(t)
-	if h := b.Health(); !h.Ready || !h.Live || len(h.Reasons) != 0 || len(b.Listeners()) != 1 {
+	if h := b.Health(); !h.Ready || !h.Live || len(h.Reasons) != 0 || len(b.life.Listeners()) != 1 {
 		t.Errorf("serving: %+v", h)
 	}
-	b.fail(errors.New("the disk is on fire"))
+	b.life.Fail(errors.New("the disk is on fire"))
 	if h := b.Health(); h.Ready || h.Live || !strings.Contains(fmt.Sprint(h.Reasons), "on fire") {
 		t.Errorf("failed: %+v", h)
 	}
@@ -171,7 +172,7 @@ func TestTopics(t *testing.T) {
 		t.Errorf("by the old id: %v", err)
 	}
 	b.mustProduce(t, l, 2)
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range mem.Files() {
@@ -268,7 +269,7 @@ func TestDiskReserve(t *testing.T) {
 	if err := b.DeleteTopic(t.Context(), l.Identity().ID); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-b.produce(t, other, 10); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -22,16 +23,16 @@ func (m *testCluster) expiringTopic() int32 {
 	}
 	m.produce("t")
 	n, _ := m.leader("t")
-	return n.nodeID
+	return n.env.NodeID
 }
 
 // retained runs retention on all nodes, and reports whether the first record of "t" is left.
 func (m *testCluster) retained() bool {
 	for range 3 { // roll the segment, flush it, delete it
 		for _, n := range m.nodes {
-			nowMs, _ := n.clock.reading()
-			n.cleaner.retentionRound(nowMs)
-			if err := n.storage.checkpoint(); err != nil {
+			nowMs, _ := n.clock.Reading()
+			n.cleaner.RetentionRound(nowMs)
+			if err := n.storage.Checkpoint(); err != nil {
 				m.t.Fatal(err)
 			}
 		}
@@ -50,7 +51,7 @@ func TestOneWrongClockDeletesNothing(t *testing.T) {
 	m.start(map[int32]*vfs.Mem{id: m.powerOff(id)})
 	n := m.nodes[id]
 	m.await("the node with the wrong clock leading", func() bool {
-		n.ElectLeaders(t.Context(), []TopicPartition{{"t", 0}}, false) // repeated until the node is in the ISR
+		n.ElectLeaders(t.Context(), []node.TopicPartition{{Topic: "t"}}, false) // repeated until the node is in the ISR
 		_, err := n.Log("t", 0)
 		return err == nil
 	})
@@ -58,7 +59,7 @@ func TestOneWrongClockDeletesNothing(t *testing.T) {
 		t.Error("a record that is seconds old was deleted")
 	}
 	m.await("the pause reported", func() bool { return strings.Contains(n.Clock().Paused, "ahead of the other nodes") })
-	if off := time.Until(n.clock.now()).Abs(); off > time.Hour {
+	if off := time.Until(n.clock.Now()).Abs(); off > time.Hour {
 		t.Errorf("the node writes timestamps that are off by %v", off)
 	}
 	if other := m.nodes[id%3+1].Clock(); other.Paused != "" {

@@ -78,7 +78,7 @@ func TestAllDisksFull(t *testing.T) {
 	m.await("every node to know that all disks are full", func() bool {
 		for _, n := range m.nodes {
 			for id := range m.nodes {
-				if !n.space.isFull(id) {
+				if !n.space.IsFull(id) {
 					return false
 				}
 			}
@@ -108,7 +108,7 @@ func (m *testCluster) awaitAllVoters() {
 	m.t.Helper()
 	m.await("exactly the running nodes to vote", func() bool {
 		for _, n := range m.nodes {
-			c := n.RaftStatus().ConfState
+			c := n.meta.RaftStatus().ConfState
 			for _, voter := range m.nodes {
 				if len(c.GetVoters()) != len(m.nodes) || len(c.GetVotersOutgoing()) > 0 ||
 					!slices.Contains(c.GetVoters(), voter.Identity().MemberID) {

@@ -16,9 +16,11 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/testenv"
@@ -105,7 +107,7 @@ func (m *testCluster) start(disks map[int32]*vfs.Mem) {
 func (m *testCluster) open(id int32, disk *vfs.Mem) (*testNode, error) {
 	for {
 		n, err := m.openOnce(id, disk)
-		if !errors.Is(err, ErrRestart) {
+		if !errors.Is(err, node.ErrRestart) {
 			return n, err
 		}
 		n.stop()
@@ -183,7 +185,7 @@ func (m *testCluster) awaitThreeVoters() {
 	m.t.Helper()
 	m.await("three voters", func() bool {
 		for _, n := range m.nodes {
-			if c := n.RaftStatus().ConfState; len(c.GetVoters()) != 3 || len(c.GetVotersOutgoing()) > 0 {
+			if c := n.meta.RaftStatus().ConfState; len(c.GetVoters()) != 3 || len(c.GetVotersOutgoing()) > 0 {
 				return false
 			}
 		}
@@ -192,7 +194,7 @@ func (m *testCluster) awaitThreeVoters() {
 }
 
 // leader waits for a node that serves partition 0 of a topic as its leader, and returns that node and its log.
-func (m *testCluster) leader(topic string) (node *testNode, log LeaderLog) {
+func (m *testCluster) leader(topic string) (node *testNode, log serving.LeaderLog) {
 	m.t.Helper()
 	m.await("a leader of "+topic, func() bool {
 		for _, n := range m.nodes {
@@ -256,7 +258,7 @@ func (m *testCluster) awaitInSync(topic string) {
 		m.t.Fatal(err)
 	}
 	for id, n := range m.nodes {
-		for _, l := range n.logs.openLogs() {
+		for _, l := range n.logs.OpenLogs() {
 			if l.Identity().Topic != topic {
 				continue
 			}
@@ -328,7 +330,7 @@ func TestNoMajority(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	r := m.nodes[3].CreateTopics(ctx, []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 1}}, false)[0]
-	var e *Error
+	var e *node.Error
 	if !errors.As(r.Err, &e) || e.Code != 7 { // REQUEST_TIMED_OUT
 		t.Errorf("creating a topic without a majority: %v, want REQUEST_TIMED_OUT", r.Err)
 	}
@@ -360,7 +362,7 @@ func TestLostDisk(t *testing.T) {
 		}
 		m.awaitInSync("t")
 		m.await("three voters, the lost one not among them", func() bool {
-			c := m.nodes[id].RaftStatus().ConfState // during a joint configuration the old voters count too
+			c := m.nodes[id].meta.RaftStatus().ConfState // during a joint configuration the old voters count too
 			return len(c.GetVoters()) == 3 && len(c.GetVotersOutgoing()) == 0 &&
 				!slices.Contains(c.GetVoters(), old.MemberID)
 		})
@@ -391,9 +393,10 @@ func TestOldDisk(t *testing.T) {
 		t.Fatal(r.Err)
 	}
 	m.await("the topic on node 2", func() bool { return m.nodes[2].Image().Topics["later"] != nil })
-	id, reached := m.nodes[2].Identity(), m.nodes[2].heartbeats.durablePosition()
+	id, reached := m.nodes[2].Identity(), m.nodes[2].heartbeats.DurablePosition()
 	m.await("node 1 to know the durable position of node 2", func() bool {
-		return !m.nodes[1].heartbeats.Positions().Observe(id.DirectoryID, controller.DurablePosition{}).IsBehind(reached)
+		recorded := m.nodes[1].heartbeats.Positions().Observe(id.DirectoryID, controller.DurablePosition{})
+		return !recorded.IsBehind(reached)
 	})
 	m.powerOff(2)
 	for _, id := range []int32{1, 3} { // a node remembers the positions of the others across a restart
@@ -404,9 +407,9 @@ func TestOldDisk(t *testing.T) {
 		m.start(map[int32]*vfs.Mem{id: n.disk})
 	}
 	m.start(map[int32]*vfs.Mem{2: old})
-	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].guard.isRolledBack() {
+	if now := m.nodes[2].Identity(); now.MemberID == id.MemberID || !m.nodes[2].guard.IsRolledBack() {
 		t.Errorf("member %x is back in the quorum with a restored disk (rollback detected: %v)", now.MemberID,
-			m.nodes[2].guard.isRolledBack())
+			m.nodes[2].guard.IsRolledBack())
 	}
 	m.awaitInSync("t")
 	m.awaitInSync("later")
@@ -461,7 +464,7 @@ func TestShrink(t *testing.T) {
 		var leader int32
 		m.await("a leader", func() bool {
 			for id, n := range m.nodes {
-				if st := n.RaftStatus(); st.Leader == st.MemberID {
+				if st := n.meta.RaftStatus(); st.Leader == st.MemberID {
 					leader = id
 				}
 			}
@@ -470,7 +473,7 @@ func TestShrink(t *testing.T) {
 		if left == 1 {
 			m.nodes[leader].ControlledShutdown(t.Context())
 		}
-		address := m.nodes[leader].peerAddress
+		address := m.nodes[leader].env.PeerAddress
 		m.powerOff(leader)
 		m.await("the node to be unregistered", func() bool {
 			for id, n := range m.nodes {
@@ -478,7 +481,7 @@ func TestShrink(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
 					// a command that times out may still be committed
-					_, _ = n.commit(ctx, &metapb.UnregisterBroker{NodeId: leader})
+					_, _ = n.meta.Commit(ctx, &metapb.UnregisterBroker{NodeId: leader})
 					return n.Image().Brokers[leader] == nil
 				}
 			}
@@ -486,9 +489,9 @@ func TestShrink(t *testing.T) {
 		})
 		m.await("one voter, which is not the removed node", func() bool {
 			for id, n := range m.nodes {
-				if st := n.RaftStatus(); id != leader &&
+				if st := n.meta.RaftStatus(); id != leader &&
 					(len(st.ConfState.GetVoters()) != 1 || len(st.ConfState.GetVotersOutgoing()) > 0 ||
-						st.Leader == 0 || brokerOfMember(n.Image(), st.Leader) == nil) {
+						st.Leader == 0 || node.BrokerOfMember(n.Image(), st.Leader) == nil) {
 					return false
 				}
 			}
@@ -530,5 +533,5 @@ func awaitNoConnections(t *testing.T, address string) {
 func TestFive(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3, 4, 5)
-	m.await("five voters", func() bool { return len(m.nodes[5].RaftStatus().ConfState.GetVoters()) == 5 })
+	m.await("five voters", func() bool { return len(m.nodes[5].meta.RaftStatus().ConfState.GetVoters()) == 5 })
 }

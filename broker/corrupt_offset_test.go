@@ -26,7 +26,7 @@ func TestFlippedOffsets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	const name = "data/topics/t-0/00000000000000000000.log"

@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -31,7 +33,7 @@ func TestCopyNeverTakesOver(t *testing.T) {
 	m.addresses[2] = reserveCluster(t, 2).addresses[2]
 	m.start(map[int32]*vfs.Mem{2: original})
 	for _, id := range []int32{1, 3} {
-		m.await("connected", func() bool { return m.nodes[id].network.Connected(m.nodes[2].Identity().MemberID) })
+		m.await("connected", func() bool { return m.nodes[id].env.Network.Connected(m.nodes[2].Identity().MemberID) })
 	}
 	drill.startFails(2, early, m.addresses[2])
 	if err := m.nodes[2].Err(); err != nil {
@@ -72,7 +74,7 @@ func TestAdmissionRefusals(t *testing.T) {
 			if r := n.Image().Brokers[2]; r != nil && r.Fenced {
 				return false
 			}
-			response, err := n.membership.handleJoin(t.Context(), peer.Node{ID: 2, Member: 99, Directory: [16]byte{9}})
+			response, err := n.membership.HandleJoin(t.Context(), peer.Node{ID: 2, Member: 99, Directory: [16]byte{9}})
 			return err == nil && strings.Contains(response.GetRefusal(), want)
 		})
 	}
@@ -83,12 +85,12 @@ func TestDroppedNodesStayOut(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3)
 	m.awaitThreeVoters()
-	survivor := m.nodes[3].localNode()
+	survivor := m.nodes[3].meta.LocalNode()
 	survivor.Recovery.Epoch = 1
 	m.powerOff(3)
 	disks := map[int32]*vfs.Mem{}
 	for _, id := range []int32{1, 2} {
-		m.nodes[id].guard.handleOutdated(survivor)
+		m.nodes[id].guard.HandleOutdated(survivor)
 		disks[id] = m.powerOff(id)
 	}
 	one, two := m.startLater(1, disks[1]), m.startLater(2, disks[2])
@@ -135,14 +137,17 @@ func TestOnePeerCannotRemoveMember(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
 	m.awaitThreeVoters()
 	n := m.nodes[2]
-	n.lifecycle.forgetRegistration() // as during startup
-	denial := func(id int32) probeResult {
-		return probeResult{node: peer.Node{ID: id, Member: 99}, BeatResponse: &peerpb.BeatResponse{RemovedBy: 1 << 40}}
+	n.life.ForgetRegistration() // as during startup
+	denial := func(id int32) guard.ProbeResult {
+		return guard.ProbeResult{
+			Node: peer.Node{ID: id, Member: 99}, BeatResponse: &peerpb.BeatResponse{RemovedBy: 1 << 40},
+		}
 	}
-	if err := errors.Join(n.guard.checkRemoved([]probeResult{denial(1), denial(1)}), n.guard.suspension()); err != nil {
+	err := n.guard.CheckRemoved([]guard.ProbeResult{denial(1), denial(1)})
+	if err := errors.Join(err, n.guard.Suspension()); err != nil {
 		t.Errorf("after the report of one node at two addresses: %v", err)
 	}
-	if _ = n.guard.checkRemoved([]probeResult{denial(1), denial(3)}); n.guard.suspension() == nil {
+	if _ = n.guard.CheckRemoved([]guard.ProbeResult{denial(1), denial(3)}); n.guard.Suspension() == nil {
 		t.Error("the member is not suspended although both other nodes deny its membership")
 	}
 }
@@ -155,7 +160,7 @@ func TestRejoinedNodeQuarantinesUnassignedReplica(t *testing.T) {
 	m.createReplicated("t")
 	disk := m.powerOff(3)
 	m.await("the replica assigned elsewhere", func() bool {
-		move := Reassignment{TopicPartition: TopicPartition{"t", 0}, Replicas: []int32{1, 2}}
+		move := Reassignment{TopicPartition: node.TopicPartition{Topic: "t", Partition: 0}, Replicas: []int32{1, 2}}
 		m.nodes[1].Reassign(t.Context(), []Reassignment{move})
 		return len(m.nodes[1].Image().Topics["t"].Partitions[0].Replicas) == 2
 	})
@@ -163,7 +168,7 @@ func TestRejoinedNodeQuarantinesUnassignedReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.start(map[int32]*vfs.Mem{3: disk})
-	m.await("the replica closed", func() bool { return len(m.nodes[3].logs.openLogs()) == 0 })
+	m.await("the replica closed", func() bool { return len(m.nodes[3].logs.OpenLogs()) == 0 })
 	if !slices.ContainsFunc(disk.Files(), func(name string) bool {
 		return strings.Contains(name, datadir.QuarantineDir) && strings.Contains(name, "t-0") &&
 			strings.HasSuffix(name, ".log")
@@ -177,10 +182,10 @@ func TestRecoveryOverridesMarkers(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1)
 	n := m.nodes[1]
-	n.guard.markRollback(errRolledBack, true)
-	_ = n.guard.excludeDirectory(datadir.Exclusion{Reason: "dropped", RecoveryEpoch: 1})
+	n.guard.MarkRollback(guard.ErrRolledBack, true)
+	_ = n.guard.Exclude(datadir.Exclusion{Reason: "dropped", RecoveryEpoch: 1})
 	id := [16]byte{1}
-	if _, err := n.commit(t.Context(), &metapb.RecoverGroup{Id: id[:], Dead: []int32{2}}); err != nil {
+	if _, err := n.meta.Commit(t.Context(), &metapb.RecoverGroup{Id: id[:], Dead: []int32{2}}); err != nil {
 		t.Fatal(err)
 	}
 	m.start(map[int32]*vfs.Mem{1: m.powerOff(1)})
@@ -192,7 +197,7 @@ func TestSingleNodeRejectsProposals(t *testing.T) {
 	m := reserveCluster(t, 1)
 	m.peers = ""
 	m.start(map[int32]*vfs.Mem{1: vfs.NewMem(1)})
-	to, before := m.nodes[1].localNode(), m.nodes[1].Image().NextProducerID
+	to, before := m.nodes[1].meta.LocalNode(), m.nodes[1].Image().NextProducerID
 	network := peer.NewNetwork(peer.NetworkOptions{
 		Self: func() peer.Node { return peer.Node{ID: 2, Member: 2, ClusterID: to.ClusterID} },
 	})

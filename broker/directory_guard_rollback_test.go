@@ -11,8 +11,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"chronik.dev/chronik/broker/cluster/controller"
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -67,7 +69,7 @@ func (m *testCluster) startLater(id int32, disk *vfs.Mem) (wait func() error) {
 func (m *testCluster) startFails(id int32, disk *vfs.Mem, text string) *vfs.Mem {
 	m.t.Helper()
 	err := m.startLater(id, disk)()
-	if refusal := (*PermanentError)(nil); !errors.As(err, &refusal) || !strings.Contains(err.Error(), text) {
+	if refusal := (*node.PermanentError)(nil); !errors.As(err, &refusal) || !strings.Contains(err.Error(), text) {
 		m.t.Fatalf("node %d started with error %v, want a refusal with %q", id, err, text)
 	}
 	return m.powerOff(id)
@@ -94,10 +96,10 @@ func (m *testCluster) changeMetadata(via int32, topic string) {
 func (m *testCluster) checkpointPositions() {
 	m.t.Helper()
 	for _, n := range m.nodes {
-		reached := n.heartbeats.durablePosition()
+		reached := n.heartbeats.DurablePosition()
 		for _, other := range m.nodes {
 			m.await("the others to know the durable position", func() bool {
-				n.heartbeats.sendHeartbeats()
+				n.heartbeats.SendHeartbeats()
 				return other == n ||
 					!other.heartbeats.Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{}).
 						IsBehind(
@@ -106,7 +108,7 @@ func (m *testCluster) checkpointPositions() {
 		}
 	}
 	for _, n := range m.nodes {
-		if err := n.storage.checkpoint(); err != nil {
+		if err := n.storage.Checkpoint(); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -135,7 +137,7 @@ func TestRestoredNodeRejoins(t *testing.T) {
 	m.start(map[int32]*vfs.Mem{id: old})
 	// The restored replica is in the ISR before it has caught up. It only may not lead until then.
 	m.await("the restored replica to catch up", func() bool {
-		logs := m.nodes[id].logs.openLogs()
+		logs := m.nodes[id].logs.OpenLogs()
 		return len(logs) > 0 && logs[0].HighWatermark() > 0
 	})
 	m.awaitInSync("t")
@@ -145,7 +147,7 @@ func TestRestoredNodeRejoins(t *testing.T) {
 		t.Error("the restored node votes under its old member ID")
 	}
 	m.await("the reset of the former durable position", func() bool {
-		m.nodes[id].heartbeats.sendHeartbeats()
+		m.nodes[id].heartbeats.SendHeartbeats()
 		for _, n := range m.nodes {
 			if n.heartbeats.Positions().Observe(was.DirectoryID, controller.DurablePosition{}).LSN == 1<<40 {
 				return false
@@ -154,7 +156,7 @@ func TestRestoredNodeRejoins(t *testing.T) {
 		return true
 	})
 	m.start(map[int32]*vfs.Mem{id: m.powerOff(id)})
-	if n := m.nodes[id]; n.Identity() != now || n.guard.isRolledBack() {
+	if n := m.nodes[id]; n.Identity() != now || n.guard.IsRolledBack() {
 		t.Error("an ordinary restart was taken for another rollback")
 	}
 }
@@ -175,10 +177,10 @@ func TestRejoinOfPeerIsNoRollback(t *testing.T) {
 	}
 	m.start(map[int32]*vfs.Mem{2: disk})
 	m.await("the new member probed", func() bool {
-		return n.guard.isVerified(m.nodes[2].Identity().MemberID) || n.guard.isRolledBack()
+		return n.guard.IsVerified(m.nodes[2].Identity().MemberID) || n.guard.IsRolledBack()
 	})
-	if n.guard.isRolledBack() {
-		t.Errorf("the intact node takes itself for rolled back: %v", n.guard.suspension())
+	if n.guard.IsRolledBack() {
+		t.Errorf("the intact node takes itself for rolled back: %v", n.guard.Suspension())
 	}
 }
 
@@ -258,8 +260,10 @@ func TestRollbackNoticedByRaft(t *testing.T) {
 	id, leader := m.follower()
 	n, was := m.nodes[id], m.nodes[id].Identity().MemberID
 	from := m.nodes[leader].Identity().MemberID
-	n.metaClient.Raft().Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40))})
-	if <-n.Failed(); !errors.Is(n.Err(), ErrRestart) {
+	n.meta.Raft().Step(&raftpb.Message{
+		Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40)),
+	})
+	if <-n.Failed(); !errors.Is(n.Err(), node.ErrRestart) {
 		t.Fatalf("the node stopped with %v", n.Err())
 	}
 	m.start(map[int32]*vfs.Mem{id: m.powerOff(id)})
@@ -291,8 +295,8 @@ func TestRollbackNoticedLate(t *testing.T) {
 	t.Parallel()
 	for name, reveal := range map[string]func(n, witness *testNode){
 		"by a peer that starts later": func(n, _ *testNode) {
-			n.guard.verifyResponse(probeResult{
-				node: peer.Node{ID: 9, Member: 9}, BeatResponse: &peerpb.BeatResponse{HighestLsn: 1 << 40},
+			n.guard.VerifyResponse(guard.ProbeResult{
+				Node: peer.Node{ID: 9, Member: 9}, BeatResponse: &peerpb.BeatResponse{HighestLsn: 1 << 40},
 			})
 		},
 		"after a revert of the running machine": func(n, witness *testNode) {
@@ -305,12 +309,12 @@ func TestRollbackNoticedLate(t *testing.T) {
 			m.awaitThreeVoters()
 			id, leader := m.follower()
 			n, witness := m.nodes[id], m.nodes[leader]
-			m.await("the witness probed", func() bool { return n.guard.isVerified(witness.Identity().MemberID) })
+			m.await("the witness probed", func() bool { return n.guard.IsVerified(witness.Identity().MemberID) })
 			epoch := n.Image().Brokers[id].Epoch
 			reveal(n, witness)
 			m.await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
-			if !n.guard.isRolledBack() || n.Err() != nil {
-				t.Errorf("rolled back: %v, error: %v", n.guard.isRolledBack(), n.Err())
+			if !n.guard.IsRolledBack() || n.Err() != nil {
+				t.Errorf("rolled back: %v, error: %v", n.guard.IsRolledBack(), n.Err())
 			}
 		})
 	}

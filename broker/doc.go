@@ -7,53 +7,25 @@
 // each node brings its open partition logs in line with the new metadata.
 //
 // Everything that Append, DeleteRecords or an offset commit has acknowledged is fsynced. A disk failure that puts this
-// in question stops the node: Failed is closed and nothing more is acknowledged. Operations fail with an *Error, which
-// has a Kafka error code.
+// in question stops the node: Failed is closed and nothing more is acknowledged. Operations fail with a *node.Error,
+// which has a Kafka error code.
 //
 // # Parts
 //
-// Broker creates the parts, and starts and stops them in order. A part owns its fields and locks, and refers only to
-// parts that are listed before it, or to a callback. A name in parentheses is the goroutine of the part.
+// Broker creates the parts, and starts and stops them in order. A part owns its fields and locks, and imports only
+// parts that are listed before it.
 //
-//	nodeEnv          facts that never change: node ID, data directory, static configuration, peer network
-//	lifecycle        whether the node is ready, draining or failed
-//	incidentLog      incidents.jsonl and its counters
-//	logTable         the partition logs of this node, open or offline
-//	reconcileRounds  how far the reconciler has come
-//	metaClient       the Raft node, the metadata, proposals and linearizable reads
-//	diskSpace        which nodes have a full disk
-//	localStorage     the WAL and the checkpoints (runCheckpoints)
-//	clockMonitor     whether the wall clock can be trusted
-//	directoryGuard   detection of restored, copied and removed data directories (runProbes)
-//	registrar        the broker's registration (runEpochUpdates)
-//	leaseManager     the broker's lease, and the controller that grants leases
-//	membership       bootstrap, joining, voters, controlled shutdown (run)
-//	heartbeater      reports to and from the other nodes (run)
-//	replication      the replica manager, and the records that it truncates
-//	watermarkFile    the high watermarks on disk (run)
-//	leaderLogs       lookup of led partitions, and admission of writes
-//	coordinators     the group and transaction coordinators
-//	txnRouter        transaction requests between nodes, and producer IDs (runFedTransactionAborts)
-//	Admin            topics, configuration, reassignments, users, quotas, features
-//	reconciler       opens, configures and drops partitions (run)
-//	logCleaner       retention and compaction (runRetention, runCompaction)
-//	logMonitor       detection of hanging transactions and of blocked retention (run)
-//	offlineLogs      read access to offline replicas (one goroutine per scan)
-//	resyncer         resync of damaged replicas (run, runScrubber)
-//	restorer         filling of fed topics from an archive, and the takeover (run)
-//	peerHandler      dispatch of the requests of other nodes
+//	node                   what all parts share: facts, lifecycle, incidents, the table of logs, metadata, the WAL
+//	cluster/guard          restored, copied and removed data directories; the wall clock
+//	cluster/membership     bootstrap, joining, voters, registration, the lease, heartbeats
+//	cluster/serving        lookup of led partitions, the replica manager, the high watermarks on disk
+//	coordinator/txnrouter  the coordinators, and transaction requests between nodes
+//	cluster/resync         resync and scrubbing of damaged replicas
+//	reconciler             opening, configuring and dropping partitions
+//	cleaner                retention and compaction, and what blocks them
+//	archive/restorer       filling of topics from an archive, and the takeover
+//	archive/trash          deleted topics that can be undeleted
 //
-// # Lock order
-//
-// A goroutine takes the locks in this order:
-//
-//  1. txnRouter.producerIDs.mu, which is held across a proposal and the round of the reconciler that follows it.
-//  2. metaClient.proposing, which is held across one Raft proposal.
-//  3. clockMonitor.mu, directoryGuard.mu, logTable.mu or offlineLogs.mu. No goroutine holds two of these.
-//  4. incidentLog.mu, the lock of stateMachine.applied, and lifecycle.failOnce. No lock of this package is taken under
-//     them.
-//
-// The methods of a partition.Log are called under logTable.mu, so logTable.mu comes before the lock of a log, and a log
-// must not report damage while it holds its own lock. clockMonitor.mu and directoryGuard.mu are held while marker files
-// are written.
+// This package adds the operations (Admin, and the methods of Broker), and dispatches the requests of other nodes
+// (peerHandler). It takes no lock of its own.
 package broker

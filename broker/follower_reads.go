@@ -2,8 +2,10 @@ package broker
 
 import (
 	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -20,8 +22,8 @@ type FollowerLog struct {
 // lease, because without one it may have been removed from the ISR without knowing.
 func (b *Broker) FollowerLog(t *metadata.Topic, index int32) (l FollowerLog, ok bool) {
 	id, manager := ident.TopicPartition{TopicID: t.ID, Partition: index}, b.replication.Manager()
-	l = FollowerLog{Log: b.logs.openLog(id), Epoch: t.Partitions[index].LeaderEpoch}
-	if l.Log == nil || manager == nil || !b.lease.holdsLease() {
+	l = FollowerLog{Log: b.logs.OpenLog(id), Epoch: t.Partitions[index].LeaderEpoch}
+	if l.Log == nil || manager == nil || !b.lease.HoldsLease() {
 		return FollowerLog{}, false
 	}
 	if l.session, ok = manager.ReadableSession(id, l.Log, l.Epoch); !ok {
@@ -31,8 +33,8 @@ func (b *Broker) FollowerLog(t *metadata.Topic, index int32) (l FollowerLog, ok 
 }
 
 // ReadReplicas returns the followers in a rack that can serve a consumer at an offset of a log that this node leads.
-func (b *Broker) ReadReplicas(l LeaderLog, rack string, offset int64) (nodes []int32) {
-	image, id, manager := b.Image(), replicaID(l.Log), b.replication.Manager()
+func (b *Broker) ReadReplicas(l serving.LeaderLog, rack string, offset int64) (nodes []int32) {
+	image, id, manager := b.Image(), node.ReplicaID(l.Log), b.replication.Manager()
 	t := image.TopicsByID[id.TopicID]
 	if !l.Replicated || t == nil || manager == nil {
 		return nil

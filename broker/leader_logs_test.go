@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -23,7 +24,7 @@ func TestFencedAppend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put := func(l LeaderLog) error {
+	put := func(l serving.LeaderLog) error {
 		builder := batch.NewBuilder(batch.None)
 		builder.Append(time.Now().UnixMilli(), nil, []byte("v"), nil)
 		raw, err := builder.Bytes(0, 0, -1, -1, -1)

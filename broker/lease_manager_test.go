@@ -23,7 +23,7 @@ func TestIsolatedLeaderStopsServing(t *testing.T) {
 	epoch := n.Image().Topics["t"].Partitions[0].LeaderEpoch
 	m.await("the partition no longer served", func() bool {
 		_, err := n.Log("t", 0)
-		return err != nil && !n.coordinators.leaderCheck("t")(0, epoch)
+		return err != nil && !n.coordinators.LeaderCheck("t")(0, epoch)
 	})
 }
 

@@ -35,7 +35,7 @@ func TestMaxCompactionLag(t *testing.T) {
 	round := func(at int64, wantCheckpoints uint64, want ...int64) {
 		t.Helper()
 		before := b.storage.CheckpointCount()
-		b.cleaner.compactionRound(began+at, nil)
+		b.cleaner.CompactionRound(began+at, nil)
 		checkpoints := b.storage.CheckpointCount() - before
 		got, err := b.readOffsets("table")
 		if err != nil || !slices.Equal(got, want) || checkpoints != wantCheckpoints {

@@ -23,7 +23,7 @@ func TestDrainedNodesStopTogether(t *testing.T) {
 	n := m.nodes[last]
 	commit := func(what string, command *metapb.AlterConfigs) {
 		m.await(what, func() bool {
-			_, err := n.commit(t.Context(), command)
+			_, err := n.meta.Commit(t.Context(), command)
 			return err == nil
 		})
 	}
@@ -37,7 +37,7 @@ func TestDrainedNodesStopTogether(t *testing.T) {
 		commit(fmt.Sprint("the cordon of node ", id), cordon(id))
 	}
 	votesAlone := func() bool {
-		st := n.RaftStatus()
+		st := n.meta.RaftStatus()
 		return st.Leader == st.MemberID && len(st.ConfState.GetVotersOutgoing()) == 0 &&
 			slices.Equal(st.ConfState.GetVoters(), []uint64{st.MemberID})
 	}
@@ -49,7 +49,7 @@ func TestDrainedNodesStopTogether(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if n.ControlledShutdown(ctx); !votesAlone() {
-		t.Fatalf("a controlled shutdown gave a vote to a drained node: %v", n.RaftStatus().ConfState)
+		t.Fatalf("a controlled shutdown gave a vote to a drained node: %v", n.meta.RaftStatus().ConfState)
 	}
 	for _, id := range drained {
 		m.powerOff(id)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/node"
 )
 
 // TestTransferLeadership makes each of four nodes the active controller, including the one that is a learner. The
@@ -18,11 +20,11 @@ func TestTransferLeadership(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		for _, n := range m.nodes {
-			if n.Controller() == n.nodeID {
+			if n.Controller() == n.env.NodeID {
 				return n.TransferLeadership(ctx, to)
 			}
 		}
-		return errorf(kerr.NotController, "no active controller")
+		return node.Errorf(kerr.NotController, "no active controller")
 	}
 	for _, id := range []int32{4, 1, 2, 3, 3} {
 		m.await("the transfer to be accepted", func() bool { return transfer(id) == nil })

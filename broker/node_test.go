@@ -14,8 +14,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -110,9 +112,10 @@ func (b *Broker) produce(t testing.TB, l *partition.Log, size int) <-chan error 
 	t.Helper()
 	raw := recordBatch(t, size)
 	done := make(chan error, 1)
-	go b.Append(LeaderLog{Log: l, Epoch: l.LeaderEpoch()}, raw, AppendOptions{}, func(_ partition.Appended, err error) {
-		done <- err
-	})
+	go b.Append(serving.LeaderLog{Log: l, Epoch: l.LeaderEpoch()}, raw, AppendOptions{},
+		func(_ partition.Appended, err error) {
+			done <- err
+		})
 	return done
 }
 
@@ -159,13 +162,13 @@ func TestDrainAtCap(t *testing.T) {
 	b.Drain()
 	later := b.produce(t, l, 10)
 	for _, done := range []<-chan error{waiting, later} {
-		var rejected *Error
+		var rejected *node.Error
 		if err := <-done; !errors.As(err, &rejected) || rejected.Code != kerr.RequestTimedOut.Code ||
 			!strings.Contains(err.Error(), "stopping") {
 			t.Errorf("append to a full WAL of a draining node: %v", err)
 		}
 	}
-	if err := b.storage.waitForWALSpace(); err == nil {
+	if err := b.storage.WaitForWALSpace(); err == nil {
 		t.Error("an offset commit is admitted to the full WAL")
 	}
 	if b.Health().Ready {
@@ -260,7 +263,7 @@ func TestPartitionWithoutDescriptor(t *testing.T) {
 		if r.Err == nil {
 			t.Fatalf("%s: the topic was created despite the fault", file)
 		}
-		b.cleaner.retentionRound(time.Now().UnixMilli())
+		b.cleaner.RetentionRound(time.Now().UnixMilli())
 		l, err := b.Log(name, 1)
 		if err != nil {
 			t.Fatalf("%s: after a round of maintenance: %v", file, err)

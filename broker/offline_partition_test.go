@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/reconciler"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/testenv"
 )
@@ -70,7 +72,7 @@ func TestDeleteStopped(t *testing.T) {
 	}
 	empty := func(b *Broker, mem *vfs.Mem) {
 		t.Helper()
-		if err := b.storage.checkpoint(); err != nil {
+		if err := b.storage.Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
 		if slices.ContainsFunc(mem.Files(), func(name string) bool {
@@ -89,8 +91,8 @@ func TestDeleteStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	again.mustRegister(t)
-	if len(again.OfflinePartitions()) > 0 || len(again.logs.openLogs()) > 0 {
-		t.Errorf("after a kill: %+v, %d logs", again.OfflinePartitions(), len(again.logs.openLogs()))
+	if len(again.OfflinePartitions()) > 0 || len(again.logs.OpenLogs()) > 0 {
+		t.Errorf("after a kill: %+v, %d logs", again.OfflinePartitions(), len(again.logs.OpenLogs()))
 	}
 	empty(again, killed)
 }
@@ -159,7 +161,7 @@ func TestOneTopicCannotOpen(t *testing.T) {
 		t.Errorf("a produce request gets %v", err)
 	}
 	disk.Clear()
-	b.cleaner.retentionRound(time.Now().UnixMilli())
+	b.cleaner.RetentionRound(time.Now().UnixMilli())
 	if _, err := b.Log("bad", 0); err != nil || len(b.Health().Unserved) > 0 {
 		t.Errorf("with the fault gone: %v, %+v", err, b.Health())
 	}
@@ -170,7 +172,7 @@ func TestLeaderlessIsLogged(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	b := startBroker(t, vfs.NewMem(1), nil)
-	r := &reconciler{nodeEnv: &nodeEnv{logger: slog.New(slog.NewTextHandler(&text, nil))}, meta: b.metaClient}
+	r := &reconciler.Reconciler{Env: &node.Env{Logger: slog.New(slog.NewTextHandler(&text, nil))}, Meta: b.meta}
 	image := func(leaders ...int32) *metadata.Image {
 		topic := &metadata.Topic{Name: "t"}
 		for _, l := range leaders {
@@ -182,7 +184,7 @@ func TestLeaderlessIsLogged(t *testing.T) {
 	}
 	served, lost := image(7, 7), image(7, -1)
 	for _, step := range [][2]*metadata.Image{{served, lost}, {lost, lost}, {lost, image(7, -1)}, {lost, served}} {
-		r.logLeaderlessPartitions(step[0], step[1])
+		r.LogLeaderlessPartitions(step[0], step[1])
 	}
 	got := text.String()
 	if strings.Count(got, "\n") != 2 ||

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 )
 
@@ -40,7 +41,7 @@ func typedOperation[A, R any](run func(ctx context.Context, arguments A, apply b
 		decoder := json.NewDecoder(bytes.NewReader(encoded))
 		decoder.DisallowUnknownFields()
 		if err := decoder.Decode(&arguments); err != nil {
-			return nil, errorf(kerr.InvalidRequest, "this release cannot read the arguments of the operation: %v", err)
+			return nil, node.Errorf(kerr.InvalidRequest, "this release cannot read the arguments of the operation: %v", err)
 		}
 		return run(ctx, arguments, apply)
 	}
@@ -50,19 +51,19 @@ func typedOperation[A, R any](run func(ctx context.Context, arguments A, apply b
 func (b *Broker) Operate(ctx context.Context, req *operation.Request) ([]byte, error) {
 	handler := b.operationHandlers()[req.Name]
 	if handler == nil {
-		return nil, errorf(kerr.UnsupportedVersion, "node %d does not know the operation %.100q; upgrade it",
-			b.nodeID, req.Name)
+		return nil, node.Errorf(kerr.UnsupportedVersion, "node %d does not know the operation %.100q; upgrade it",
+			b.env.NodeID, req.Name)
 	}
 	if err := b.AwaitCurrentMetadata(ctx); err != nil {
 		return nil, err
 	}
 	if b.Image().Features[metadata.BackupVersion] == 0 && req.Name != operation.PreviewDeletion {
-		return nil, errorf(kerr.InvalidRequest, "the feature %s is not finalized: upgrade all nodes, "+
+		return nil, node.Errorf(kerr.InvalidRequest, "the feature %s is not finalized: upgrade all nodes, "+
 			"then run chronik cluster finalize", metadata.BackupVersion)
 	}
 	result, err := handler(ctx, req.Arguments, req.Apply)
 	if err != nil {
-		return nil, AsError(err)
+		return nil, node.AsError(err)
 	}
 	return json.Marshal(result)
 }

@@ -6,45 +6,50 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"chronik.dev/chronik/broker/archive/archiver"
+	"chronik.dev/chronik/broker/cluster/guard"
+	"chronik.dev/chronik/broker/cluster/membership"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/cluster/serving"
+	"chronik.dev/chronik/broker/coordinator/txnrouter"
+	"chronik.dev/chronik/broker/node"
 )
 
 // peerHandler implements peer.Handler: it dispatches the requests of other nodes to the parts of this one. It serves
 // requests as soon as Raft has started, before the partitions are recovered.
 type peerHandler struct {
-	life        *lifecycle
-	meta        *metaClient
-	guard       *directoryGuard
-	membership  *membership
-	heartbeats  *heartbeater
-	replication *replication
-	txns        *txnRouter
+	life        *node.Lifecycle
+	meta        *node.MetaClient
+	guard       *guard.Directory
+	membership  *membership.Manager
+	heartbeats  *membership.Heartbeater
+	replication *serving.Replication
+	txns        *txnrouter.Router
 	backlogs    func(*peerpb.BacklogsRequest) *peerpb.BacklogsResponse
 	archiver    *archiver.Archiver // may be nil
 }
 
 func (h *peerHandler) Step(from peer.Node, m *raftpb.Message) {
-	if h.guard.mayExchange(from.Member, from.Address) && h.guard.allowsElectionMessage(m) {
+	if h.guard.MayExchange(from.Member, from.Address) && h.guard.AllowsElectionMessage(m) {
 		h.meta.Raft().Step(m)
 	}
 }
 
 func (h *peerHandler) Propose(ctx context.Context, _ peer.Node, command []byte) (*peerpb.ProposeResponse, error) {
-	return h.meta.handleForwardedProposal(ctx, command)
+	return h.meta.HandleForwardedProposal(ctx, command)
 }
 
 func (h *peerHandler) Join(ctx context.Context, from peer.Node, _ *peerpb.JoinRequest) (*peerpb.JoinResponse, error) {
-	return h.membership.handleJoin(ctx, from)
+	return h.membership.HandleJoin(ctx, from)
 }
 
 // Beat handles a heartbeat. The exported methods have the names of the gRPC calls.
 func (h *peerHandler) Beat(ctx context.Context, from peer.Node, r *peerpb.BeatRequest) (*peerpb.BeatResponse, error) {
-	return h.heartbeats.handleHeartbeat(ctx, from, r)
+	return h.heartbeats.HandleHeartbeat(ctx, from, r)
 }
 
 func (h *peerHandler) ServeReplicas(from peer.Node, s peer.Stream) error {
-	if !h.life.isReady() {
+	if !h.life.IsReady() {
 		return nil // this node is starting; the other one opens the stream again
 	}
 	return h.replication.Manager().Serve(from.ID, s)
@@ -54,17 +59,17 @@ func (h *peerHandler) ServeReplicas(from peer.Node, s peer.Stream) error {
 func (h *peerHandler) Enlist(
 	ctx context.Context, _ peer.Node, r *peerpb.EnlistRequest,
 ) (*peerpb.EnlistResponse, error) {
-	return h.txns.handleAddPartitions(ctx, r)
+	return h.txns.HandleAddPartitions(ctx, r)
 }
 
 // Mark handles WriteTxnMarkers between nodes.
 func (h *peerHandler) Mark(ctx context.Context, _ peer.Node, r *peerpb.MarkRequest) (*peerpb.MarkResponse, error) {
-	return h.txns.handleWriteMarkers(ctx, r)
+	return h.txns.HandleWriteMarkers(ctx, r)
 }
 
 // Backlogs measures consumer lag for a group coordinator. The empty response of a starting node means unknown.
 func (h *peerHandler) Backlogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsResponse {
-	if !h.life.isReady() {
+	if !h.life.IsReady() {
 		return &peerpb.BacklogsResponse{}
 	}
 	return h.backlogs(r)

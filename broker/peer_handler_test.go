@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -19,13 +20,15 @@ func TestStrangers(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3)
 	m.awaitThreeVoters()
-	m.await("node 3 to apply metadata", func() bool { return m.nodes[3].localNode().Applied > 0 })
-	removed := m.nodes[3].localNode()
+	m.await("node 3 to apply metadata", func() bool { return m.nodes[3].meta.LocalNode().Applied > 0 })
+	removed := m.nodes[3].meta.LocalNode()
 	disk := m.powerOff(3)
 	m.await("the removal of node 3", func() bool {
-		_, _ = m.nodes[1].commit(t.Context(), &metapb.UnregisterBroker{NodeId: 3}) // rejected until the node is fenced
+		// Rejected until the node is fenced.
+		_, _ = m.nodes[1].meta.Commit(t.Context(), &metapb.UnregisterBroker{NodeId: 3})
 		for _, n := range m.nodes {
-			if isQuorumMember(n.RaftStatus().ConfState, removed.Member) || n.RaftStatus().Applied < removed.Applied {
+			if node.IsQuorumMember(n.meta.RaftStatus().ConfState, removed.Member) ||
+				n.meta.RaftStatus().Applied < removed.Applied {
 				return false
 			}
 		}
@@ -49,7 +52,7 @@ func TestStrangers(t *testing.T) {
 		})
 		t.Cleanup(network.Close)
 		for _, n := range m.nodes {
-			to := n.localNode()
+			to := n.meta.LocalNode()
 			network.AddNode(to)
 			_, proposed := network.Propose(t.Context(), to.Member, command)
 			_, streams := network.OpenReplicaStream(t.Context(), to.ID)
@@ -59,11 +62,11 @@ func TestStrangers(t *testing.T) {
 				"Propose": proposed, "Replicas": streams, "Enlist": enlists, "Mark": marks,
 			} {
 				if err == nil || !strings.Contains(err.Error(), c.want) {
-					t.Errorf("%s at node %d: %v, want %q", what, n.nodeID, err, c.want)
+					t.Errorf("%s at node %d: %v, want %q", what, n.env.NodeID, err, c.want)
 				}
 			}
 			if network.Connected(to.Member) {
-				t.Errorf("node %d accepts its Raft messages", n.nodeID)
+				t.Errorf("node %d accepts its Raft messages", n.env.NodeID)
 			}
 		}
 	}

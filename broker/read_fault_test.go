@@ -26,7 +26,7 @@ func killedWithRecords(t *testing.T) (*vfs.Mem, map[string][]int64) {
 				t.Fatal(err)
 			}
 			if i == 7 {
-				if err := b.storage.checkpoint(); err != nil {
+				if err := b.storage.Checkpoint(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -78,10 +78,10 @@ func TestReadFaults(t *testing.T) {
 			}
 			n.mustRegister(t)
 			// the reason names the I/O error, and the records stay on disk for a repair plan
-			if offline := n.logs.offlineEntries(); len(offline) > 0 {
+			if offline := n.logs.OfflineEntries(); len(offline) > 0 {
 				stopped++
 				for _, entry := range offline {
-					why := entry.reason
+					why := entry.Reason
 					if !strings.Contains(why, "unreadable: ") || !strings.Contains(why, syscall.EIO.Error()) {
 						t.Errorf("read %d fails %d times: stopped: %s", skip, times, why)
 					}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
@@ -19,7 +20,8 @@ func TestTopicDeletedAfterMoveWhileDown(t *testing.T) {
 	m.createReplicated("t")
 	disk, n := m.powerOff(3), m.nodes[1]
 	m.await("the replica assigned elsewhere", func() bool {
-		n.Reassign(t.Context(), []Reassignment{{TopicPartition: TopicPartition{"t", 0}, Replicas: []int32{1, 2}}})
+		n.Reassign(t.Context(),
+			[]Reassignment{{TopicPartition: node.TopicPartition{Topic: "t", Partition: 0}, Replicas: []int32{1, 2}}})
 		return len(n.Image().Topics["t"].Partitions[0].Replicas) == 2 && n.Image().Brokers[3].Fenced
 	})
 	id := n.Image().Topics["t"].ID

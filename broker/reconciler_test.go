@@ -32,7 +32,7 @@ func (o remoteProposer) command(t testing.TB, body proto.Message) []byte {
 
 func (o remoteProposer) propose(t testing.TB, body proto.Message) {
 	t.Helper()
-	if r, err := o.raft.Propose(t.Context(), o.command(t, body)); err != nil || r.Err != nil {
+	if r, err := o.meta.Raft().Propose(t.Context(), o.command(t, body)); err != nil || r.Err != nil {
 		t.Fatalf("%T: %v, %v", body, err, r.Err)
 	}
 }
@@ -68,7 +68,7 @@ func TestCommandsOfOthers(t *testing.T) {
 	o.propose(t, offsets)
 	testenv.Eventually(t, "the groups to be loaded", func() bool {
 		loaded, err := b.Groups().Loaded()
-		return loaded && err == nil && len(b.logs.openLogs()) == 2
+		return loaded && err == nil && len(b.logs.OpenLogs()) == 2
 	})
 	o.propose(t, &metapb.DeleteTopic{Id: id[:]})
 	o.propose(t, newTopic("t", 9)) // recreates the topic
@@ -87,7 +87,7 @@ func TestInstalledSnapshot(t *testing.T) {
 	}
 	defer b.mustClose(t)
 	b.mustRegister(t)
-	snap, err := b.metaClient.stateMachine().Snapshot() // nothing else uses the state now
+	snap, err := b.meta.StateMachine().Snapshot() // nothing else uses the state now
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestInstalledSnapshot(t *testing.T) {
 	if snap, err = leader.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.metaClient.state.Restore(snap); err != nil {
+	if err := b.meta.State.Restore(snap); err != nil {
 		t.Fatal(err)
 	}
 	testenv.Eventually(t, "the topic to be served", func() bool { _, err := b.Log("t", 0); return err == nil })
@@ -187,8 +187,8 @@ func TestUnexplainedPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.mustRegister(t)
-		if l, err := b.Log("other", 0); err != nil || l.HighWatermark() != 1 || len(b.logs.openLogs()) != 1 {
-			t.Errorf("the other topic: %v, of %d logs", err, len(b.logs.openLogs()))
+		if l, err := b.Log("other", 0); err != nil || l.HighWatermark() != 1 || len(b.logs.OpenLogs()) != 1 {
+			t.Errorf("the other topic: %v, of %d logs", err, len(b.logs.OpenLogs()))
 		}
 		killed := old.Kill()
 		b.mustClose(t)

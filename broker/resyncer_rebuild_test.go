@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/cluster/serving"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -104,7 +106,7 @@ func (m *testCluster) awaitBlocked(obstacle replica.Obstacle, text string) {
 	m.t.Helper()
 	m.await(fmt.Sprintf("a replica blocked by %s: %s", obstacle, text), func() bool {
 		for _, n := range m.nodes {
-			if slices.ContainsFunc(n.BlockedReplicas(), func(r BlockedReplica) bool {
+			if slices.ContainsFunc(n.BlockedReplicas(), func(r serving.BlockedReplica) bool {
 				return r.Obstacle == obstacle && strings.Contains(r.Reason, text)
 			}) {
 				return true
@@ -117,7 +119,7 @@ func (m *testCluster) awaitBlocked(obstacle replica.Obstacle, text string) {
 func (m *testCluster) electUnclean(via int32) {
 	m.t.Helper()
 	m.await("an unclean election", func() bool {
-		return m.nodes[via].ElectLeaders(m.t.Context(), []TopicPartition{{"orders", 0}}, true)[0] == nil
+		return m.nodes[via].ElectLeaders(m.t.Context(), []node.TopicPartition{{Topic: "orders"}}, true)[0] == nil
 	})
 }
 
@@ -136,7 +138,7 @@ func (m *testCluster) losses() (all []datadir.Incident) {
 func (m *testCluster) checkpointAll() {
 	m.t.Helper()
 	for _, n := range m.nodes {
-		if err := n.storage.checkpoint(); err != nil {
+		if err := n.storage.Checkpoint(); err != nil {
 			m.t.Fatal(err)
 		}
 	}

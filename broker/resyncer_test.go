@@ -76,7 +76,7 @@ func TestMend(t *testing.T) {
 			records++
 		}
 		m.awaitInSync("t")
-		if err := m.nodes[2].storage.checkpoint(); err != nil {
+		if err := m.nodes[2].storage.Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
 		member := m.nodes[2].Identity().MemberID
@@ -128,7 +128,7 @@ func TestLostWALWithUnassignedReplica(t *testing.T) {
 	m.produce("moved")
 	m.produce("t")
 	m.awaitInSync("t")
-	if err := m.nodes[1].storage.checkpoint(); err != nil {
+	if err := m.nodes[1].storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 
@@ -136,7 +136,7 @@ func TestLostWALWithUnassignedReplica(t *testing.T) {
 	disk := m.powerOff(2)
 	err := errors.Join(vfs.RemoveAll(disk, "data/wal"), vfs.MkdirAll(disk, dir))
 	for _, name := range []string{"partition.metadata", "00000000000000000000.log"} {
-		content, readErr := vfs.ReadFile(m.nodes[1].fs, dir+"/"+name, 1<<20)
+		content, readErr := vfs.ReadFile(m.nodes[1].env.FS, dir+"/"+name, 1<<20)
 		err = errors.Join(err, readErr, vfs.WriteFile(disk, dir+"/"+name, content))
 	}
 	if err != nil {

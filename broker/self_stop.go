@@ -7,9 +7,12 @@ import (
 	"sync"
 	"syscall"
 
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/cluster/consensus"
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
@@ -25,8 +28,8 @@ func (b *Broker) SetExitCause(err error) { b.exitCause = err }
 // isStopAtStartup reports whether an error of the startup is recorded as a stop. Damage is not: the tools find it in
 // the files, and a directory that awaits a repair must not change.
 func isStopAtStartup(err error) bool {
-	var permanent *PermanentError
-	var restore *RestoreError
+	var permanent *node.PermanentError
+	var restore *restorer.Error
 	var errno syscall.Errno
 	return errors.As(err, &permanent) || errors.As(err, &restore) || errors.Is(err, consensus.ErrDiverged) ||
 		errors.Is(err, metadata.ErrUnsupported) || (errors.As(err, &errno) && !errors.Is(errno, fs.ErrNotExist))
@@ -35,7 +38,7 @@ func isStopAtStartup(err error) bool {
 // reportStop records why the node stops itself, and tells the other nodes. cause may be nil. The node must have sent
 // its last heartbeat and probe, because those withdraw the notice.
 func (b *Broker) reportStop(ctx context.Context, cause error) {
-	if cause == nil || errors.Is(cause, ErrRestart) {
+	if cause == nil || errors.Is(cause, node.ErrRestart) {
 		return
 	}
 	reason := datadir.ReasonFailed
@@ -45,24 +48,24 @@ func (b *Broker) reportStop(ctx context.Context, cause error) {
 	if b.explain != nil {
 		cause = b.explain(cause)
 	}
-	next := "chronik doctor " + advice.Quote(b.absoluteDataDir())
-	stop := datadir.NewStop(reason, cause, next, b.dir.Identity().MemberID, b.metaClient.recoveryEpoch())
-	if err := b.dir.ReportStop(stop); err != nil {
-		b.incidents.logWriteFailure(err)
+	next := "chronik doctor " + advice.Quote(b.env.AbsoluteDataDir())
+	stop := datadir.NewStop(reason, cause, next, b.env.Dir.Identity().MemberID, b.meta.RecoveryEpoch())
+	if err := b.env.Dir.ReportStop(stop); err != nil {
+		b.incidents.LogWriteFailure(err)
 	}
 	// An excluded directory does not speak for its node, which may be running on another one.
-	if excluded, _ := vfs.Exists(b.fs, b.dir.Path(datadir.ExcludedFile)); excluded || !b.isClustered() {
+	if excluded, _ := vfs.Exists(b.env.FS, b.env.Dir.Path(datadir.ExcludedFile)); excluded || !b.env.IsClustered() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, guard.ProbeTimeout)
 	defer cancel()
 	request := &peerpb.BeatRequest{
-		NodeId: b.nodeID, Stop: &peerpb.Stop{Reason: stop.Reason, Message: stop.Message, Next: stop.Next},
+		NodeId: b.env.NodeID, Stop: &peerpb.Stop{Reason: stop.Reason, Message: stop.Message, Next: stop.Next},
 	}
 	var wg sync.WaitGroup
-	for _, address := range b.guard.probeTargets(true) {
+	for _, address := range b.guard.ProbeTargets(true) {
 		// A node that misses the notice advises a restart, after which the notice is sent again.
-		wg.Go(func() { _, _, _ = b.network.Probe(ctx, address, request) })
+		wg.Go(func() { _, _, _ = b.env.Network.Probe(ctx, address, request) })
 	}
 	wg.Wait()
 }

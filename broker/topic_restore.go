@@ -16,7 +16,10 @@ import (
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/broker/archive/restorer"
+	"chronik.dev/chronik/broker/archive/trash"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
@@ -65,7 +68,7 @@ func (b *Broker) restoreTopic(
 	id := restoredTopicID(plan)
 	for _, t := range restoringTopics(image, args.Name) {
 		if !bytes.Equal(t.ID[8:], id[8:]) || (t.Feed != nil && t.Feed.Failure != "") {
-			return result, errorf(kerr.PolicyViolation, "another restore to the name %s has not finished; repeat its "+
+			return result, node.Errorf(kerr.PolicyViolation, "another restore to the name %s has not finished; repeat its "+
 				"command with the same point, or discard it with 'chronik topic restore %[1]s --cancel --apply'",
 				args.Name)
 		}
@@ -80,8 +83,8 @@ func (b *Broker) restoreTopic(
 	}
 	command := plan.CreateTopic(source, id, assignment, settings)
 	command.Name, command.Hidden, result.ID = args.Name, true, ident.Base64(id)
-	if _, err = b.commitAndReconcile(ctx, command); err == nil {
-		b.logger.Info("the restore of a topic begins", "topic", args.Topic, "as", args.Name, "point", plan.Point)
+	if _, err = b.meta.CommitAndReconcile(ctx, command); err == nil {
+		b.env.Logger.Info("the restore of a topic begins", "topic", args.Topic, "as", args.Name, "point", plan.Point)
 	}
 	return result, err
 }
@@ -94,7 +97,7 @@ func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *opera
 	result.Replicas = min(t.Replicas, max(len(nodes), 1))
 	assignment, err := metadata.PlaceReplicas(image, len(t.Partitions), result.Replicas)
 	if err != nil {
-		return nil, errorf(kerr.InvalidReplicationFactor, "%v", err)
+		return nil, node.Errorf(kerr.InvalidReplicationFactor, "%v", err)
 	}
 	if result.Replicas < t.Replicas {
 		result.Description = append(result.Description, fmt.Sprintf("the topic had %d replicas, but only %s can take "+
@@ -119,7 +122,7 @@ func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *opera
 	slices.Sort(down)
 	// The takeover waits for as many filled replicas as a producer would need.
 	if needed := min(int(b.Config().Topic(t.Settings()).MinInsyncReplicas), result.Replicas); fewestLive < needed {
-		return nil, errorf(kerr.PolicyViolation, "the topic needs %d live replicas (min.insync.replicas) and would "+
+		return nil, node.Errorf(kerr.PolicyViolation, "the topic needs %d live replicas (min.insync.replicas) and would "+
 			"have %d; start the nodes %v, or remove those that are lost with 'chronik cluster remove-node'", needed,
 			fewestLive, down)
 	}
@@ -133,21 +136,21 @@ func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *opera
 // planTopicRestore reads the plan from the archive. A client can name only archives that the node's settings list, so
 // that it cannot make the node read other directories or contact other hosts.
 func (b *Broker) planTopicRestore(ctx context.Context, args operation.TopicRestore) (*restore.Plan, error) {
-	own := b.static.ArchiveURL()
+	own := b.env.Static.ArchiveURL()
 	url := cmp.Or(args.From, own)
 	switch {
 	case url == "":
-		return nil, errorf(kerr.PolicyViolation, "node %d has no archive (chronik.archive.url); --from names one of "+
-			"those in chronik.archive.sources", b.nodeID)
-	case url != own && !slices.Contains(b.static.ArchiveSources(), url):
-		return nil, errorf(kerr.PolicyViolation, "%.200q is not in chronik.archive.sources of node %d; add it to the "+
-			"settings of every node and restart them", url, b.nodeID)
+		return nil, node.Errorf(kerr.PolicyViolation, "node %d has no archive (chronik.archive.url); --from names one of "+
+			"those in chronik.archive.sources", b.env.NodeID)
+	case url != own && !slices.Contains(b.env.Static.ArchiveSources(), url):
+		return nil, node.Errorf(kerr.PolicyViolation, "%.200q is not in chronik.archive.sources of node %d; add it to the "+
+			"settings of every node and restart them", url, b.env.NodeID)
 	}
 	when, err := restore.ParseWhen(args.At)
 	if err != nil {
-		return nil, errorf(kerr.InvalidRequest, "%v", err)
+		return nil, node.Errorf(kerr.InvalidRequest, "%v", err)
 	}
-	s, err := b.restorer.openStore(url, true, prepareRetry)
+	s, err := b.restorer.OpenStore(url, true, restorer.PrepareRetry)
 	if err != nil {
 		return nil, topicRestoreError(err)
 	}
@@ -159,7 +162,7 @@ func (b *Broker) planTopicRestore(ctx context.Context, args operation.TopicResto
 	}
 	plan, err := restore.Prepare(ctx, s, request)
 	if err != nil {
-		return nil, topicRestoreError(fmt.Errorf("%w%s", err, b.restorer.checkAfterDamage(ctx, url, err)))
+		return nil, topicRestoreError(fmt.Errorf("%w%s", err, b.restorer.CheckAfterDamage(ctx, url, err)))
 	}
 	return plan, nil
 }
@@ -175,7 +178,7 @@ func topicRestoreError(err error) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		code = kerr.RequestTimedOut
 	}
-	return errorf(code, "%v", err)
+	return node.Errorf(code, "%v", err)
 }
 
 // restoredTopicID returns a new topic ID whose second half is a hash of what the plan restores. By that a repeated
@@ -201,12 +204,12 @@ func (b *Broker) restoreStatus(_ context.Context, args operation.Reveal, _ bool)
 	if err != nil || t.Feed == nil {
 		return operation.FillProgress{Ready: true}, err
 	}
-	if hasLostPartition(image, t) {
-		return operation.FillProgress{Failure: lostPartitionReason}, nil
+	if trash.HasLostPartition(image, t) {
+		return operation.FillProgress{Failure: trash.LostPartitionReason}, nil
 	}
-	own := b.restorer.progressOf(t.Feed.Source)
+	own := b.restorer.ProgressOf(t.Feed.Source)
 	return operation.FillProgress{
-		Failure: t.Feed.Failure, WaitingFor: unfilledNodes(image, t), Done: own.Done, Total: own.Total,
+		Failure: t.Feed.Failure, WaitingFor: restorer.UnfilledNodes(image, t), Done: own.Done, Total: own.Total,
 	}, nil
 }
 
@@ -226,7 +229,7 @@ func (b *Broker) cancelRestore(ctx context.Context, args operation.Topics, apply
 	}
 	var commands []proto.Message
 	for _, t := range topics {
-		commands = append(commands, purgeCommand(t))
+		commands = append(commands, trash.PurgeCommand(t))
 	}
-	return result, firstError(b.commitAllAndReconcile(ctx, commands))
+	return result, node.FirstError(b.meta.CommitAllAndReconcile(ctx, commands))
 }

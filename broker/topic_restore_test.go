@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/metapb"
@@ -83,7 +84,7 @@ func (b *Broker) mustRestore(t *testing.T, args operation.TopicRestore) operatio
 // expectRecords checks this node's replica of partition 0.
 func (b *Broker) expectRecords(t *testing.T, topic, want string) {
 	t.Helper()
-	l := b.logs.openLog(ident.TopicPartition{TopicID: b.Image().Topics[topic].ID})
+	l := b.logs.OpenLog(ident.TopicPartition{TopicID: b.Image().Topics[topic].ID})
 	var records []string
 	for offset := l.LogStart(); offset < l.LogEnd(); {
 		excerpt, err := l.ReadExcerpt(offset, 1<<20)
@@ -129,7 +130,7 @@ func TestRestoreRepeatsCompaction(t *testing.T) {
 	b.expectRecords(t, "t", compacted)
 	b.flush(t)
 	id := l.Identity().ID
-	if _, err := b.commit(t.Context(), &metapb.AlterConfigs{
+	if _, err := b.meta.Commit(t.Context(), &metapb.AlterConfigs{
 		Resource: &metapb.AlterConfigs_TopicId{TopicId: id[:]},
 		Sets:     []*metapb.Config{{Key: "cleanup.policy", Value: "delete"}},
 	}); err != nil {
@@ -173,7 +174,7 @@ func holdRestores(t *testing.T, s *store.Memory, isDue func() bool) (isHeld func
 func (b *Broker) fedBytes() (bytes int64) {
 	for _, t := range b.Image().HiddenTopics {
 		if t.Feed != nil {
-			bytes += b.restorer.progressOf(t.Feed.Source).Done
+			bytes += b.restorer.ProgressOf(t.Feed.Source).Done
 		}
 	}
 	return bytes
@@ -189,7 +190,7 @@ func TestRestoreLeavesRoom(t *testing.T) {
 	b.write(t, b.singleLog(t, "precious"), 0, "k=v")
 	b.mustDelete(t, "precious")
 	args := operation.TopicRestore{Topic: "big", Name: "copy", At: b.newestPoint(t, "big")}
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 
@@ -199,10 +200,10 @@ func TestRestoreLeavesRoom(t *testing.T) {
 		t.Errorf("%v fits", plan.Needs)
 	}
 	failure, fed := b.awaitFill(t, plan), restoringTopics(b.Image(), "copy")
-	if !strings.Contains(failure, ErrNoRoom.Error()) || len(fed) != 1 {
+	if !strings.Contains(failure, restorer.ErrNoRoom.Error()) || len(fed) != 1 {
 		t.Fatalf("the restore ended with %q", failure)
 	}
-	if size := b.logs.openLog(ident.TopicPartition{TopicID: fed[0].ID}).Size(); size > 0 {
+	if size := b.logs.OpenLog(ident.TopicPartition{TopicID: fed[0].ID}).Size(); size > 0 {
 		t.Errorf("the restore has written %d bytes", size)
 	}
 	if _, err := b.cancelRestore(t.Context(), operation.Topics{Names: []string{"copy"}}, true); err != nil {
@@ -213,11 +214,11 @@ func TestRestoreLeavesRoom(t *testing.T) {
 	if failure := b.awaitFill(t, b.beginRestore(t, args)); failure != "" {
 		t.Fatal(failure)
 	}
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	leaveFree(disk, b.space.LowBelow()-500_000)
-	testenv.Eventually(t, "space to be freed", func() bool { return !b.space.isLow() })
+	testenv.Eventually(t, "space to be freed", func() bool { return !b.space.IsLow() })
 	if names := b.trashNames(); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
 		t.Errorf("the trash has %v of %d hidden topics", names, len(b.Image().HiddenTopics))
 	}

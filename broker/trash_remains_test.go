@@ -85,14 +85,14 @@ func TestRemainsWithoutNode(t *testing.T) {
 	}{
 		{[]int32{removed}, []int32{removed}, 0, true},
 		{[]int32{removed, unregistered}, []int32{removed}, 0, true},
-		{[]int32{removed, b.nodeID}, []int32{removed}, 1, true},
-		{[]int32{removed, b.nodeID}, []int32{removed, b.nodeID}, 1, false},
+		{[]int32{removed, b.env.NodeID}, []int32{removed}, 1, true},
+		{[]int32{removed, b.env.NodeID}, []int32{removed, b.env.NodeID}, 1, false},
 	} {
 		topic := &metadata.Topic{
 			Hidden:     &metadata.Hidden{KeepMS: 1 << 30},
 			Partitions: []metadata.Partition{{Replicas: c.replicas, ISR: c.isr}},
 		}
-		r := b.trash.remainsOf(topic, operation.Deletion{Action: operation.RemoveNode, Node: removed})
+		r := b.trash.RemainsOf(topic, operation.Deletion{Action: operation.RemoveNode, Node: removed})
 		if r.Replicas != c.want || (r.Reason != "") != c.hasReason || (r.KeepMS > 0) != (c.want > 0) {
 			t.Errorf("replicas %v, ISR %v: %+v", c.replicas, c.isr, r)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/archive/trash"
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
@@ -53,11 +54,11 @@ func (b *Broker) trashNames() (names []string) {
 func (b *Broker) checkRecords(t *testing.T, want map[[16]byte]int64) {
 	t.Helper()
 	for id, count := range want {
-		topic, l := b.Image().TopicsByID[id], b.logs.openLog(ident.TopicPartition{TopicID: id})
+		topic, l := b.Image().TopicsByID[id], b.logs.OpenLog(ident.TopicPartition{TopicID: id})
 		if topic == nil || l == nil {
-			t.Fatalf("topic %x is lost or offline: %v", id, b.logs.offlineEntries())
+			t.Fatalf("topic %x is lost or offline: %v", id, b.logs.OfflineEntries())
 		}
-		_, statErr := b.fs.Stat(b.dir.Path("topics", topic.Name+"-0"))
+		_, statErr := b.env.FS.Stat(b.env.Dir.Path("topics", topic.Name+"-0"))
 		if l.Identity().Topic != topic.Name || l.HighWatermark() != count || statErr != nil {
 			t.Fatalf("%s: log %s has %d records, want %d; %v", topic.Name, l.Name(), l.HighWatermark(), count, statErr)
 		}
@@ -140,14 +141,14 @@ func TestTrashExpiry(t *testing.T) {
 	// To this node, a deletion by a node whose clock is a year slow looks like a jump of its own clock.
 	id := b.Image().Topics["t"].ID
 	yearAgo := time.Now().AddDate(-1, 0, 0).UnixMilli()
-	command, _ := b.encode(yearAgo, b.trash.deletionCommand(b.Image().Topics["t"]))
-	if r, err := b.proposeWithRetry(t.Context(), command); err != nil || r.Err != nil {
+	command, _ := b.meta.Encode(yearAgo, b.trash.DeletionCommand(b.Image().Topics["t"]))
+	if r, err := b.meta.ProposeWithRetry(t.Context(), command); err != nil || r.Err != nil {
 		t.Fatal(err, r.Err)
 	}
 	runFor := func(d time.Duration) {
 		t.Helper()
 		now := time.Now()
-		if err := errors.Join(b.trash.round(now), b.trash.round(now.Add(d))); err != nil {
+		if err := errors.Join(b.trash.Round(now), b.trash.Round(now.Add(d))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -171,7 +172,7 @@ func TestLatePurge(t *testing.T) {
 	trashed := b.Image().TopicsByID[id]
 	b.mustUndelete(t, id, "t")
 	b.mustDelete(t, "t")
-	if err := b.trash.purgeEarly(t.Context(), trashed, "test"); err != nil || b.Image().TopicsByID[id] == nil {
+	if err := b.trash.PurgeEarly(t.Context(), trashed, "test"); err != nil || b.Image().TopicsByID[id] == nil {
 		t.Errorf("the topic was purged: %v", err)
 	}
 }
@@ -190,18 +191,18 @@ func TestTrashGivesWayOnALowDisk(t *testing.T) {
 	}
 	b.mustDelete(t, "oldest")
 	b.mustDelete(t, "newest")
-	if err := b.storage.checkpoint(); err != nil {
+	if err := b.storage.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	leaveFree(mem, b.space.LowBelow()-300_000)
 	testenv.Eventually(t, "space to be freed", func() bool {
-		return !b.space.isLow() && b.Stats().Incidents["trash-purged"] > 0
+		return !b.space.IsLow() && b.Stats().Incidents["trash-purged"] > 0
 	})
 	if names := b.trashNames(); !slices.Equal(names, []string{"newest"}) || b.Stats().DiskFull {
 		t.Errorf("the trash has %v", names)
 	}
 	leaveFree(mem, b.space.Reserve()/2)
-	if r := b.trash.remainsOf(b.Image().Topics["live"], operation.Deletion{}); !strings.Contains(r.Reason, "no room") {
+	if r := b.trash.RemainsOf(b.Image().Topics["live"], operation.Deletion{}); !strings.Contains(r.Reason, "no room") {
 		t.Errorf("preview on a full disk: %+v", r)
 	}
 	if id := b.mustDelete(t, "live"); b.Image().TopicsByID[id] != nil {
@@ -214,7 +215,7 @@ func TestTrashPartitionLimit(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, vfs.NewMem(1), nil, "chronik.journal.max.bytes=8388608")
 	for _, name := range []string{"a", "b", "c"} {
-		spec := TopicSpec{Name: name, Partitions: minTrashPartitions/3 + 1, ReplicationFactor: 1}
+		spec := TopicSpec{Name: name, Partitions: trash.MinPartitions/3 + 1, ReplicationFactor: 1}
 		if err := b.createTopic(t.Context(), spec); err != nil {
 			t.Fatal(err)
 		}
@@ -237,8 +238,8 @@ func TestRetentionPausesForUndelete(t *testing.T) {
 	b.mustProduce(t, l, 3)
 	deletesAfter := func(d time.Duration) bool {
 		for range 2 { // the first round rolls the segment
-			b.cleaner.retentionRound(time.Now().Add(d).UnixMilli())
-			if err := b.storage.checkpoint(); err != nil {
+			b.cleaner.RetentionRound(time.Now().Add(d).UnixMilli())
+			if err := b.storage.Checkpoint(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -275,7 +276,7 @@ func (m *testCluster) commitTxn(from *testNode, topic string, producer int64) {
 	m.t.Helper()
 	m.await("the markers", func() bool {
 		left := make(chan int, 1)
-		from.routeMarkers(coordinator.Markers{
+		from.txns.RouteMarkers(coordinator.Markers{
 			Producer: txn.Producer{ID: producer}, Commit: true, Partitions: []txn.Partition{{Topic: topic}},
 		}, func(remaining []txn.Partition, _ bool) { left <- len(remaining) })
 		return <-left == 0
@@ -328,13 +329,13 @@ func TestUndeleteDefaults(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, vfs.NewMem(1), nil)
 	for name, want := range map[string]int64{"t": 86_400_000, "app-store-repartition": 0} {
-		if got := b.undeleteMs(name, nil); got != want {
+		if got := b.meta.UndeleteMs(name, nil); got != want {
 			t.Errorf("%s is kept for %d ms", name, got)
 		}
 	}
 	b.mustCreate(t, "t")
 	off := &metapb.FinalizeFeatures{Features: []*metapb.Feature{{Name: metadata.BackupVersion}}}
-	if _, err := b.commit(t.Context(), off); err != nil {
+	if _, err := b.meta.Commit(t.Context(), off); err != nil {
 		t.Fatal(err)
 	}
 	if id := b.mustDelete(t, "t"); b.Image().TopicsByID[id] != nil {

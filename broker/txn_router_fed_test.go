@@ -17,13 +17,14 @@ func TestTakeoverAbortsOpenTransactions(t *testing.T) {
 	}
 	n, l := m.leader("t")
 	m.appendInTxn(l, txn.Producer{ID: 5})
-	if _, err := n.commitAndReconcile(t.Context(), &metapb.TakeOver{Cluster: true, LeaderEpoch: 1000}); err != nil {
+	takeOver := &metapb.TakeOver{Cluster: true, LeaderEpoch: 1000}
+	if _, err := n.meta.CommitAndReconcile(t.Context(), takeOver); err != nil {
 		t.Fatal(err)
 	}
 	m.await("the abort marker", func() bool { return l.LastStable() == 2 })
 	_, l = m.leader("t")
 	m.appendInTxn(l, txn.Producer{ID: 6})
-	if n.abortFedTransactions(); l.LogEnd() != 3 || l.LastStable() != 2 {
+	if n.txns.AbortFedTransactions(); l.LogEnd() != 3 || l.LastStable() != 2 {
 		t.Fatalf("log end %d, last stable offset %d: the new transaction was ended", l.LogEnd(), l.LastStable())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
@@ -13,7 +14,7 @@ import (
 )
 
 // appendInTxn appends a record to a producer's transaction.
-func (m *testCluster) appendInTxn(l LeaderLog, producer txn.Producer) {
+func (m *testCluster) appendInTxn(l serving.LeaderLog, producer txn.Producer) {
 	m.t.Helper()
 	b := batch.NewBuilder(batch.None)
 	b.SetFlags(batch.FlagTransactional)
@@ -74,12 +75,12 @@ func TestHangingTransaction(t *testing.T) {
 		}
 		return false
 	}
-	n.abortHangingTransactions(time.Now().UnixMilli())
+	n.txns.AbortHangingTransactions(time.Now().UnixMilli())
 	if !open(lost.ID) || !open(known.ID) {
 		t.Fatal("a transaction was aborted before its timeout")
 	}
 	m.await("the abort of the hanging transaction", func() bool {
-		n.abortHangingTransactions(time.Now().Add(time.Hour).UnixMilli())
+		n.txns.AbortHangingTransactions(time.Now().Add(time.Hour).UnixMilli())
 		return !open(lost.ID)
 	})
 	if !open(known.ID) || l.LastStable() != 1 {

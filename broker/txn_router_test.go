@@ -7,7 +7,9 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs"
@@ -34,7 +36,7 @@ func TestLateMarkerFromPeer(t *testing.T) {
 					t.Fatal(err)
 				}
 				done := make(chan error, 1)
-				b.Append(LeaderLog{Log: l, Epoch: max(l.LeaderEpoch(), 0)}, raw,
+				b.Append(serving.LeaderLog{Log: l, Epoch: max(l.LeaderEpoch(), 0)}, raw,
 					AppendOptions{InTxn: true, TxnVerifiedAt: l.LogEnd()},
 					func(_ partition.Appended, err error) { done <- err })
 				if err := <-done; err != nil {
@@ -44,9 +46,9 @@ func TestLateMarkerFromPeer(t *testing.T) {
 			deliver := func(attempt int64) int32 {
 				m := &peerpb.Mark{
 					ProducerId: 7, ProducerEpoch: late.ProducerEpoch, EpochBumped: late.EpochBumped, Attempt: attempt,
-					Commit: true, Partitions: encodePartitions([]txn.Partition{{Topic: "t"}}),
+					Commit: true, Partitions: txnrouter.EncodePartitions([]txn.Partition{{Topic: "t"}}),
 				}
-				r, err := (&peerHandler{txns: b.txnRouter}).Mark(t.Context(), peer.Node{},
+				r, err := (&peerHandler{txns: b.txns}).Mark(t.Context(), peer.Node{},
 					&peerpb.MarkRequest{Marks: []*peerpb.Mark{m}})
 				if err != nil {
 					t.Fatal(err)

@@ -11,9 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
 
+	"chronik.dev/chronik/broker/archive/trash"
 	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -27,7 +29,7 @@ func findHiddenTopic(image *metadata.Image, id string) (*metadata.Topic, error) 
 			return t, nil
 		}
 	}
-	return nil, errorf(kerr.InvalidRequest, "no hidden topic has the ID %.100q: it has been revealed or purged", id)
+	return nil, node.Errorf(kerr.InvalidRequest, "no hidden topic has the ID %.100q: it has been revealed or purged", id)
 }
 
 // previewDeletion says what remains of the topics that an operation affects, in the trash and in the archive.
@@ -36,18 +38,18 @@ func (b *Broker) previewDeletion(_ context.Context, d operation.Deletion, _ bool
 		operation.Delete, operation.Replace, operation.Purge, operation.Trim, operation.RemoveNode,
 	}
 	if !slices.Contains(known, d.Action) {
-		return nil, errorf(kerr.InvalidRequest, "node %d does not know the action %.100q; upgrade it", b.nodeID,
-			d.Action)
+		return nil, node.Errorf(kerr.InvalidRequest, "node %d does not know the action %.100q; upgrade it",
+			b.env.NodeID, d.Action)
 	}
 	image := b.Image()
-	topics, trashed := affectedBy(image, d), 0
+	topics, trashed := trash.AffectedBy(image, d), 0
 	var archived []operation.Archived
 	if b.archiver != nil {
 		archived = b.archiver.DescribeTopics(topics)
 	}
 	preview := operation.DeletionPreview{}
 	for i, t := range topics {
-		r := b.trash.remainsOf(t, d)
+		r := b.trash.RemainsOf(t, d)
 		if r.NoArchive = b.archiver == nil; !r.NoArchive {
 			r.Archive = &archived[i]
 		}
@@ -58,7 +60,7 @@ func (b *Broker) previewDeletion(_ context.Context, d operation.Deletion, _ bool
 		}
 		preview[t.Name] = r
 	}
-	displaced := displacedBy(image, trashed)
+	displaced := trash.DisplacedBy(image, trashed)
 	for name, r := range preview {
 		if r.Hidden == nil && r.KeepMS > 0 {
 			r.Displaces = displaced
@@ -87,14 +89,14 @@ func (b *Broker) describeHidden(topics []*metadata.Topic) (all operation.HiddenT
 			Hidden: time.UnixMilli(t.Hidden.TimeMS).UTC(), Partitions: len(t.Partitions),
 		}
 		if t.InTrash() {
-			d.LeftMS = max(0, t.Hidden.KeepMS-b.trash.ageMs(t, time.Now()))
+			d.LeftMS = max(0, t.Hidden.KeepMS-b.trash.AgeMs(t, time.Now()))
 		}
 		for index, p := range t.Partitions {
 			if p.Leader < 0 {
 				d.Leaderless++
 			}
-			l := b.logs.openLog(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
-			if l == nil || p.Leader != b.nodeID {
+			l := b.logs.OpenLog(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
+			if l == nil || p.Leader != b.env.NodeID {
 				continue
 			}
 			status := l.Status()
@@ -114,7 +116,7 @@ func (b *Broker) undeleteTopic(ctx context.Context, args operation.Reveal, apply
 		return operation.Revealed{}, err
 	}
 	if !t.InTrash() {
-		return operation.Revealed{}, errorf(kerr.InvalidRequest, "topic %s is being restored, not deleted",
+		return operation.Revealed{}, node.Errorf(kerr.InvalidRequest, "topic %s is being restored, not deleted",
 			t.Hidden.Name)
 	}
 	return b.revealTopic(ctx, t, args, apply)
@@ -140,17 +142,17 @@ func (b *Broker) revealTopic(
 	if !apply {
 		return result, nil
 	}
-	if _, err = b.commitAndReconcile(ctx, command); err == nil {
-		b.logger.Info("topic revealed", "topic", args.Name, "id", args.ID, "replaced_id", result.ReplacedID)
+	if _, err = b.meta.CommitAndReconcile(ctx, command); err == nil {
+		b.env.Logger.Info("topic revealed", "topic", args.Name, "id", args.ID, "replaced_id", result.ReplacedID)
 	}
 	return result, err
 }
 
 // checkReplacement returns how long the trash keeps a topic that is replaced, or an error if it cannot keep it.
 func (b *Broker) checkReplacement(t *metadata.Topic) (keepMs int64, err error) {
-	r := b.trash.remainsOf(t, operation.Deletion{Action: operation.Replace})
+	r := b.trash.RemainsOf(t, operation.Deletion{Action: operation.Replace})
 	if r.KeepMS == 0 {
-		return 0, errorf(kerr.PolicyViolation, "%s", operation.NotReplaceable(t.Name, r.Reason))
+		return 0, node.Errorf(kerr.PolicyViolation, "%s", operation.NotReplaceable(t.Name, r.Reason))
 	}
 	return r.KeepMS, nil
 }
@@ -170,13 +172,13 @@ func checkRevealedName(image *metadata.Image, name string, replace bool) (*metad
 func (b *Broker) purgeTopics(ctx context.Context, args operation.Topics, apply bool) (operation.HiddenTopics, error) {
 	var hidden []*metadata.Topic
 	var commands []proto.Message
-	for _, t := range affectedBy(b.Image(), operation.Deletion{Topics: args, Action: operation.Purge}) {
+	for _, t := range trash.AffectedBy(b.Image(), operation.Deletion{Topics: args, Action: operation.Purge}) {
 		switch {
 		case t.Internal:
-			return operation.HiddenTopics{}, errorf(kerr.InvalidTopicException, "%s is internal and cannot be deleted",
-				t.ClientName())
+			return operation.HiddenTopics{}, node.Errorf(kerr.InvalidTopicException,
+				"%s is internal and cannot be deleted", t.ClientName())
 		case t.Hidden != nil:
-			hidden, commands = append(hidden, t), append(commands, purgeCommand(t))
+			hidden, commands = append(hidden, t), append(commands, trash.PurgeCommand(t))
 		default:
 			commands = append(commands, &metapb.DeleteTopic{Id: t.ID[:]})
 		}
@@ -185,10 +187,10 @@ func (b *Broker) purgeTopics(ctx context.Context, args operation.Topics, apply b
 	if !apply {
 		return result, nil
 	}
-	if err := firstError(b.commitAllAndReconcile(ctx, commands)); err != nil {
+	if err := node.FirstError(b.meta.CommitAllAndReconcile(ctx, commands)); err != nil {
 		return result, err
 	}
-	b.logger.Info("topics purged", "topics", args.Names)
+	b.env.Logger.Info("topics purged", "topics", args.Names)
 	return result, nil
 }
 
@@ -212,10 +214,10 @@ func awaitCoordinator[T any](ctx context.Context, call func(done func(T, group.C
 	case code := <-codes:
 		if code != group.None {
 			cause := kerr.TypedErrorForCode(int16(code))
-			return none, errorf(cause, "%s", cause.Description)
+			return none, node.Errorf(cause, "%s", cause.Description)
 		}
 		return result, nil
 	case <-ctx.Done():
-		return none, errorf(kerr.RequestTimedOut, "the group coordinator did not respond in time")
+		return none, node.Errorf(kerr.RequestTimedOut, "the group coordinator did not respond in time")
 	}
 }

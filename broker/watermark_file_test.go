@@ -15,7 +15,7 @@ func TestHighWatermarkSurvivesCrash(t *testing.T) {
 	m.produceOrders(0, 5)
 	n := m.nodes[2]
 	m.await("the high watermark in its file", func() bool {
-		all := n.dir.ReadWatermarks()
+		all := n.env.Dir.ReadWatermarks()
 		return len(all) == 1 && all[0].Offset == 5
 	})
 	const file = "data/" + datadir.WatermarksFile
@@ -29,8 +29,8 @@ func TestHighWatermarkSurvivesCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer alone.stop()
-	l := alone.logs.openLogs()[0]
-	if got := alone.watermarks.load()(l); l.HighWatermark() != 0 || got != 5 {
+	l := alone.logs.OpenLogs()[0]
+	if got := alone.watermarks.Load()(l); l.HighWatermark() != 0 || got != 5 {
 		t.Errorf("high watermark %d in the checkpoint and %d in the file, want 0 and 5", l.HighWatermark(), got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/segment"
@@ -155,7 +155,7 @@ func TestRemoveRecords(t *testing.T) {
 	n.create("orders", 1)
 	n.produce("orders", 0, 5, "v")
 	l := n.log("orders", 0)
-	send := func(l broker.LeaderLog, sequence int32) error {
+	send := func(l serving.LeaderLog, sequence int32) error {
 		b := batch.NewBuilder(batch.Gzip)
 		b.Append(1, nil, []byte("poison"), nil)
 		raw, err := b.Bytes(0, 0, 7, 0, sequence)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -83,7 +84,7 @@ func (n *node) create(topic string, partitions int32, pairs ...string) {
 	}
 }
 
-func (n *node) log(topic string, number int32) broker.LeaderLog {
+func (n *node) log(topic string, number int32) serving.LeaderLog {
 	n.t.Helper()
 	l, err := n.b.Log(topic, number)
 	must(n.t, err)
@@ -103,14 +104,14 @@ func (n *node) produce(topic string, number int32, batches int, prefix string) {
 	}
 }
 
-func (n *node) append(l broker.LeaderLog, b *batch.Builder) {
+func (n *node) append(l serving.LeaderLog, b *batch.Builder) {
 	n.t.Helper()
 	raw, err := b.Bytes(0, 0, -1, -1, -1)
 	must(n.t, err)
 	n.appendRaw(l, raw)
 }
 
-func (n *node) appendRaw(l broker.LeaderLog, raw []byte) {
+func (n *node) appendRaw(l serving.LeaderLog, raw []byte) {
 	n.t.Helper()
 	done := make(chan error, 1)
 	l.Append(raw, partition.AppendInfo{

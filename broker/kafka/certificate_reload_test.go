@@ -52,7 +52,7 @@ func (k *keyStore) issue(name string) {
 }
 
 // presentedName returns the common name of the certificate that a new connection gets.
-func (n *node) presentedName() string {
+func (n *testNode) presentedName() string {
 	n.t.Helper()
 	c, err := tls.Dial("tcp", n.addr, &tls.Config{InsecureSkipVerify: true})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // client returns a franz-go client for a node.
-func (n *node) client(opts ...kgo.Opt) *kgo.Client {
+func (n *testNode) client(opts ...kgo.Opt) *kgo.Client {
 	n.t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(n.addr), kgo.RetryTimeout(10 * time.Second)}, opts...)...)
 	if err != nil {

@@ -26,14 +26,14 @@ import (
 // cluster is several nodes in this process, each with its own sockets.
 type cluster struct {
 	t     *testing.T
-	nodes map[int32]*node
+	nodes map[int32]*testNode
 	ports map[int32]*port.Server
 }
 
 // startCluster starts nodes on empty disks. pairs are KEY=VALUE settings.
 func startCluster(t *testing.T, ids []int32, pairs ...string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, nodes: map[int32]*node{}, ports: map[int32]*port.Server{}}
+	c := &cluster{t: t, nodes: map[int32]*testNode{}, ports: map[int32]*port.Server{}}
 	listeners, addresses := map[int32]net.Listener{}, []string(nil)
 	for _, id := range ids {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -84,7 +84,7 @@ func startCluster(t *testing.T, ids []int32, pairs ...string) *cluster {
 	return c
 }
 
-func (c *cluster) open(pairs []string, to *port.Server, address string) (*node, error) {
+func (c *cluster) open(pairs []string, to *port.Server, address string) (*testNode, error) {
 	cfg := config.New()
 	for _, p := range append([]string{
 		"group.initial.rebalance.delay.ms=0", "chronik.journal.segment.bytes=4194304", "offsets.topic.num.partitions=6",
@@ -105,7 +105,7 @@ func (c *cluster) open(pairs []string, to *port.Server, address string) (*node, 
 		return nil, err
 	}
 	at := metadata.Endpoint{Name: "PLAINTEXT", Host: "127.0.0.1", Port: uint16(l.Addr().(*net.TCPAddr).Port)}
-	n := &node{t: c.t, b: b, s: New(b, Options{}), addr: l.Addr().String(), done: make(chan error, 1)}
+	n := &testNode{t: c.t, b: b, s: New(b, Options{}), addr: l.Addr().String(), done: make(chan error, 1)}
 	go func() { n.done <- n.s.Serve(l) }()
 	return n, b.SetListeners(c.t.Context(), []metadata.Endpoint{at})
 }
@@ -147,7 +147,7 @@ func (c *cluster) create(name string, replicas ...int32) (leader int32) {
 	return leader
 }
 
-func (c *cluster) any() *node {
+func (c *cluster) any() *testNode {
 	for _, n := range c.nodes {
 		return n
 	}
@@ -247,7 +247,7 @@ func (c *cluster) placement(t *testing.T) {
 func (c *cluster) coordinator(t *testing.T) {
 	find := withVersion(kmsg.NewPtrFindCoordinatorRequest(), 4)
 	find.CoordinatorKeys = []string{"g"}
-	at1 := func(n *node) (id int32) {
+	at1 := func(n *testNode) (id int32) {
 		testenv.Eventually(t, "a coordinator", func() bool {
 			o := roundTrip[*kmsg.FindCoordinatorResponse](n.dial(), find).Coordinators[0]
 			id = o.NodeID

@@ -14,7 +14,7 @@ import (
 // allows it, and it uses the group's configuration overrides.
 func TestConsumerProtocol(t *testing.T) {
 	t.Parallel()
-	beat := func(n *node) *kmsg.ConsumerGroupHeartbeatResponse {
+	beat := func(n *testNode) *kmsg.ConsumerGroupHeartbeatResponse {
 		req := sampleRequest(68, 1, [16]byte{})
 		p := n.dial()
 		var resp *kmsg.ConsumerGroupHeartbeatResponse
@@ -25,7 +25,7 @@ func TestConsumerProtocol(t *testing.T) {
 		})
 		return resp
 	}
-	coordinate := func(n *node) {
+	coordinate := func(n *testNode) {
 		find := withVersion(kmsg.NewPtrFindCoordinatorRequest(), 0)
 		find.CoordinatorKey = "g"
 		roundTrip[*kmsg.FindCoordinatorResponse](n.dial(), find)

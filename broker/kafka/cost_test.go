@@ -65,7 +65,7 @@ func (c cost) minus(d cost) cost {
 
 // meter measures a node together with the test's client.
 type meter struct {
-	*node
+	*testNode
 	l    *countingListener
 	disk *vfs.Faulty
 }
@@ -73,7 +73,8 @@ type meter struct {
 func newMeter(t *testing.T) *meter {
 	m := &meter{l: &countingListener{}, disk: vfs.NewFaulty(vfs.OS)}
 	t.Chdir(t.TempDir()) // the node's directory is "data"
-	m.node = startWithListener(t, m.disk, func(l net.Listener) net.Listener { m.l.Listener = l; return m.l }, Options{},
+	m.testNode = startWithListener(t, m.disk, func(l net.Listener) net.Listener { m.l.Listener = l; return m.l },
+		Options{},
 		"chronik.checkpoint.interval.ms=3600000", "log.retention.check.interval.ms=3600000")
 	return m
 }

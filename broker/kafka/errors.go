@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/node"
 )
 
 // errorCode returns the Kafka error code for an error of the node, and 0 for nil. An error without a mapping gets a
@@ -17,7 +17,7 @@ func errorCode(err error) int16 {
 	if err == nil {
 		return 0
 	}
-	return broker.AsError(err).Code
+	return node.AsError(err).Code
 }
 
 // codeAndMessage returns the Kafka error code and message for an error, and 0 and nil for nil.
@@ -25,7 +25,7 @@ func codeAndMessage(err error) (int16, *string) {
 	if err == nil {
 		return 0, nil
 	}
-	e := broker.AsError(err)
+	e := node.AsError(err)
 	return e.Code, &e.Message
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 )
 
 // Levels of metadata.version, from which tools derive the version of a cluster. Level 30 is 4.3-IV0, the release whose
@@ -56,7 +57,7 @@ func updateFeatures(ca *call, req *kmsg.UpdateFeaturesRequest) kmsg.Response {
 		err = ca.conn.server.broker.UpdateFeatures(ctx, updates, req.ValidateOnly)
 	}
 	if err != nil {
-		e := broker.AsError(err)
+		e := node.AsError(err)
 		resp.ErrorCode, resp.ErrorMessage = e.Code, &e.Message
 		return resp
 	}
@@ -82,7 +83,7 @@ func parseFeatureUpdates(req *kmsg.UpdateFeaturesRequest) ([]broker.FeatureUpdat
 		downgrade := u.AllowDowngrade
 		if req.Version >= 1 {
 			if u.UpgradeType < 1 || u.UpgradeType > 3 {
-				return nil, &broker.Error{
+				return nil, &node.Error{
 					Code:    kerr.InvalidUpdateVersion.Code,
 					Message: "the upgrade type must be 1 (upgrade), 2 (safe downgrade) or 3 (unsafe downgrade)",
 				}
@@ -96,7 +97,7 @@ func parseFeatureUpdates(req *kmsg.UpdateFeaturesRequest) ([]broker.FeatureUpdat
 				Name: u.Feature, Level: u.MaxVersionLevel, Downgrade: downgrade,
 			})
 		case u.MaxVersionLevel != metadataVersion:
-			return nil, &broker.Error{
+			return nil, &node.Error{
 				Code:    kerr.InvalidUpdateVersion.Code,
 				Message: "metadata.version is fixed by the release and cannot be changed",
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -315,7 +316,7 @@ func (f *fetcher) resolveLog(p *fetchPartition, r *fetchResult) {
 }
 
 // lookUpLog returns the partition's log, by topic name or by topic ID.
-func (p *fetchPartition) lookUpLog(b *broker.Broker) (broker.LeaderLog, error) {
+func (p *fetchPartition) lookUpLog(b *broker.Broker) (serving.LeaderLog, error) {
 	if p.topic == "" && p.id != [16]byte{} {
 		return b.LogByID(p.id, p.index)
 	}
@@ -348,7 +349,7 @@ func (f *fetcher) recheckLeadership(p *fetchPartition, r *fetchResult) {
 }
 
 // checkLeaderEpoch compares the client's leader epoch with the partition's (KIP-320). An epoch of -1 is not checked.
-func checkLeaderEpoch(l broker.LeaderLog, epoch int32) int16 {
+func checkLeaderEpoch(l serving.LeaderLog, epoch int32) int16 {
 	switch current := l.Epoch; {
 	case epoch < 0 || epoch == current:
 		return 0

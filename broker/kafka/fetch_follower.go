@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata"
 )
 
@@ -52,7 +53,7 @@ func (f *fetcher) followerLog(p *fetchPartition) (l broker.FollowerLog) {
 
 // resolveFollower handles a partition whose lookup as the leader failed with err. It returns the follower's log if
 // this node may serve it. Otherwise it completes the result.
-func (f *fetcher) resolveFollower(p *fetchPartition, r *fetchResult, err error) (l broker.LeaderLog, ok bool) {
+func (f *fetcher) resolveFollower(p *fetchPartition, r *fetchResult, err error) (l serving.LeaderLog, ok bool) {
 	if code := errorCode(err); code != kerr.NotLeaderForPartition.Code || !f.inRack {
 		f.failPartition(p, r, code)
 		return l, false
@@ -61,7 +62,7 @@ func (f *fetcher) resolveFollower(p *fetchPartition, r *fetchResult, err error) 
 		f.returnToLeader(p, r)
 		return l, false
 	}
-	return broker.LeaderLog{Log: r.follower.Log, Epoch: r.follower.Epoch, Replicated: true}, true
+	return serving.LeaderLog{Log: r.follower.Log, Epoch: r.follower.Epoch, Replicated: true}, true
 }
 
 // returnToLeader directs a consumer from this node to the leader. It names the leader as the preferred read replica if
@@ -81,7 +82,7 @@ func (f *fetcher) returnToLeader(p *fetchPartition, r *fetchResult) {
 
 // directToFollower makes the leader name a follower in the consumer's rack instead of returning records, if there is
 // one that has the offset.
-func (f *fetcher) directToFollower(p *fetchPartition, r *fetchResult, l broker.LeaderLog) {
+func (f *fetcher) directToFollower(p *fetchPartition, r *fetchResult, l serving.LeaderLog) {
 	if !f.redirect || f.inRack {
 		return
 	}

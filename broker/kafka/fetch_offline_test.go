@@ -97,7 +97,7 @@ func TestStoppedHasNoLeader(t *testing.T) {
 }
 
 // stopPartition takes partition 0 of a topic offline, as corruption does.
-func (n *node) stopPartition(topic string) {
+func (n *testNode) stopPartition(topic string) {
 	n.t.Helper()
 	l, err := n.b.Log(topic, 0)
 	if err != nil {

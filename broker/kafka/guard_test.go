@@ -14,7 +14,7 @@ import (
 
 // guardedNode starts a node with the topics t and hidden. The user reader may describe topics with the prefix t, and
 // read all groups.
-func guardedNode(t *testing.T) (n *node, x *aclTranscript, shown, hidden [16]byte) {
+func guardedNode(t *testing.T) (n *testNode, x *aclTranscript, shown, hidden [16]byte) {
 	n = startNode(t, Options{}, append([]string{
 		"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0",
 	}, secured...)...)

@@ -155,7 +155,7 @@ func TestBlockedPeerGone(t *testing.T) {
 }
 
 // conns returns the open connections.
-func (n *node) conns() map[*conn]struct{} {
+func (n *testNode) conns() map[*conn]struct{} {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
 	all := map[*conn]struct{}{}

@@ -104,7 +104,7 @@ func randomOperation(rng *rand.Rand, uniqueValue int) linearize.Request {
 }
 
 // perform runs one operation through this node, whether or not it is the active controller.
-func (n *node) perform(ask linearize.Request) linearize.Response {
+func (n *testNode) perform(ask linearize.Request) linearize.Response {
 	ctx, cancel := context.WithTimeout(n.t.Context(), 5*time.Second)
 	defer cancel()
 	if ask.Kind == linearize.Read {

@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 )
 
 // The special timestamps of ListOffsets.
@@ -144,7 +144,7 @@ func listLeaderOffset(
 }
 
 // epochAt returns the leader epoch of an offset. At the end of the log it returns the epoch of the next record.
-func epochAt(l broker.LeaderLog, offset int64) int32 {
+func epochAt(l serving.LeaderLog, offset int64) int32 {
 	if epoch := l.EpochAt(offset); epoch >= 0 {
 		return epoch
 	}

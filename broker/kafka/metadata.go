@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 )
 
 // endpointOf returns a broker's endpoint for the listener of this connection.
@@ -371,7 +371,7 @@ func (ca *call) ensureCoordinatorTopic(kind int8) (topic string, code int16, rea
 		return "", code, reason
 	}
 	if err != nil {
-		code, reason = rejection(kerr.CoordinatorNotAvailable, broker.AsError(err).Message)
+		code, reason = rejection(kerr.CoordinatorNotAvailable, node.AsError(err).Message)
 	}
 	return topic, code, reason
 }

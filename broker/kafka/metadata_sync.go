@@ -4,7 +4,8 @@ import (
 	"errors"
 	"time"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
+	"chronik.dev/chronik/broker/node"
 )
 
 // metadataSyncTimeout limits how long a request for an unknown topic or partition waits for current metadata.
@@ -23,7 +24,7 @@ func (ca *call) syncMetadata() {
 // reports whether the caller should repeat its lookup. A client that has created a topic goes to the leader at once,
 // and some clients fail if the leader does not know the topic. A request syncs at most once.
 func (ca *call) syncMetadataIfUnknown(err error) bool {
-	if ca.metadataSynced || !errors.Is(err, broker.ErrStaleMetadata) {
+	if ca.metadataSynced || !errors.Is(err, node.ErrStaleMetadata) {
 		return false
 	}
 	ca.metadataSynced = true
@@ -32,7 +33,7 @@ func (ca *call) syncMetadataIfUnknown(err error) bool {
 }
 
 // leaderLog returns the log of a partition that this node leads.
-func (ca *call) leaderLog(topic string, index int32) (broker.LeaderLog, error) {
+func (ca *call) leaderLog(topic string, index int32) (serving.LeaderLog, error) {
 	l, err := ca.conn.server.broker.Log(topic, index)
 	if ca.syncMetadataIfUnknown(err) {
 		return ca.conn.server.broker.Log(topic, index)

@@ -32,8 +32,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// node is a complete node in this process, with an in-memory disk and a real socket.
-type node struct {
+// testNode is a complete node in this process, with an in-memory disk and a real socket.
+type testNode struct {
 	t    testing.TB
 	b    *broker.Broker
 	s    *Server
@@ -43,12 +43,12 @@ type node struct {
 }
 
 // startNode starts a node. pairs are KEY=VALUE settings.
-func startNode(t testing.TB, o Options, pairs ...string) *node {
+func startNode(t testing.TB, o Options, pairs ...string) *testNode {
 	t.Helper()
 	return startOn(t, vfs.NewMem(1), o, pairs...)
 }
 
-func startOn(t testing.TB, fs *vfs.Mem, o Options, pairs ...string) *node {
+func startOn(t testing.TB, fs *vfs.Mem, o Options, pairs ...string) *testNode {
 	t.Helper()
 	n := startWithListener(t, fs, func(l net.Listener) net.Listener { return l }, o, pairs...)
 	n.fs = fs
@@ -58,7 +58,7 @@ func startOn(t testing.TB, fs *vfs.Mem, o Options, pairs ...string) *node {
 // startWithListener starts a node on the given file system. wrap can intercept its listener.
 func startWithListener(
 	t testing.TB, fs vfs.FS, wrap func(net.Listener) net.Listener, o Options, pairs ...string,
-) *node {
+) *testNode {
 	t.Helper()
 	cfg := config.New()
 	pairs = append([]string{"group.initial.rebalance.delay.ms=0", "chronik.journal.segment.bytes=4194304"}, pairs...)
@@ -84,14 +84,14 @@ func startWithListener(
 		[]metadata.Endpoint{{Name: name, Host: "127.0.0.1", Port: uint16(port)}}); err != nil {
 		t.Fatal(err)
 	}
-	n := &node{t: t, b: b, s: New(b, o), addr: l.Addr().String(), done: make(chan error, 1)}
+	n := &testNode{t: t, b: b, s: New(b, o), addr: l.Addr().String(), done: make(chan error, 1)}
 	go func() { n.done <- n.s.ServeNamed(name, wrap(l)) }()
 	t.Cleanup(n.stop)
 	return n
 }
 
 // stop shuts the node down. A second call does nothing.
-func (n *node) stop() {
+func (n *testNode) stop() {
 	if n.b == nil {
 		return
 	}
@@ -116,7 +116,7 @@ type peer struct {
 	corr int32
 }
 
-func (n *node) dial() *peer {
+func (n *testNode) dial() *peer {
 	n.t.Helper()
 	nc, err := net.Dial("tcp", n.addr)
 	if err != nil {
@@ -216,7 +216,7 @@ func (p *peer) expectClosed() {
 }
 
 // create creates a topic and returns its ID.
-func (n *node) create(name string, partitions int32) [16]byte {
+func (n *testNode) create(name string, partitions int32) [16]byte {
 	n.t.Helper()
 	r := n.b.CreateTopics(n.t.Context(), []broker.TopicSpec{
 		{Name: name, Partitions: partitions, ReplicationFactor: -1},

@@ -39,7 +39,7 @@ func (f slowFile) WriteAt(b []byte, at int64) (int, error) {
 }
 
 // startSlow starts a node on a slow disk, with a topic t and a loaded group coordinator.
-func startSlow(t *testing.T, o Options) (n *node, id [16]byte, disk slowDisk) {
+func startSlow(t *testing.T, o Options) (n *testNode, id [16]byte, disk slowDisk) {
 	t.Helper()
 	disk = slowDisk{vfs.NewMem(1), new(sync.RWMutex)}
 	n = startWithListener(t, disk, func(l net.Listener) net.Listener { return l }, o, "offsets.topic.num.partitions=1")
@@ -47,7 +47,7 @@ func startSlow(t *testing.T, o Options) (n *node, id [16]byte, disk slowDisk) {
 	return n, n.create("t", 1), disk
 }
 
-func (n *node) loadGroups() {
+func (n *testNode) loadGroups() {
 	n.t.Helper()
 	if err := n.b.EnsureOffsetsTopic(n.t.Context()); err != nil {
 		n.t.Fatal(err)
@@ -174,7 +174,7 @@ func TestOverlap(t *testing.T) {
 }
 
 // unapplied counts the requests that have not taken effect.
-func (n *node) unapplied() (all int) {
+func (n *testNode) unapplied() (all int) {
 	for c := range n.conns() {
 		c.mu.Lock()
 		all += c.unapplied

@@ -11,7 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/security/quota"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -237,10 +239,10 @@ func (r *produceResult) append(t *kmsg.ProduceRequestTopic, records []byte, tv t
 }
 
 // errWriteDenied rejects records for a topic that the client is not authorized to write to.
-var errWriteDenied error = &broker.Error{Code: topicDenied, Message: kerr.TopicAuthorizationFailed.Description}
+var errWriteDenied error = &node.Error{Code: topicDenied, Message: kerr.TopicAuthorizationFailed.Description}
 
 // lookUpLog returns the partition's log if the client may write to it and it accepts writes.
-func (r *produceResult) lookUpLog(t *kmsg.ProduceRequestTopic) (l broker.LeaderLog, err error) {
+func (r *produceResult) lookUpLog(t *kmsg.ProduceRequestTopic) (l serving.LeaderLog, err error) {
 	b := r.call.ca.conn.server.broker
 	if r.call.ca.version >= 13 {
 		l, err = b.LogByID(t.TopicID, r.index)

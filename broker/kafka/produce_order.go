@@ -11,8 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 )
 
@@ -175,7 +176,7 @@ func (c *conn) inputPending() bool {
 
 // awaitLog returns the log of a partition. It waits briefly where the partition is only unavailable because this node
 // has not seen the latest metadata or has to renew its lease.
-func (r *produceResult) awaitLog(t *kmsg.ProduceRequestTopic) (broker.LeaderLog, error) {
+func (r *produceResult) awaitLog(t *kmsg.ProduceRequestTopic) (serving.LeaderLog, error) {
 	l, err := r.lookUpLog(t)
 	if err == nil {
 		return l, nil
@@ -184,7 +185,7 @@ func (r *produceResult) awaitLog(t *kmsg.ProduceRequestTopic) (broker.LeaderLog,
 		l, err = r.lookUpLog(t)
 	}
 	r.call.ca.conn.awaitLease(func() error {
-		if errors.Is(err, broker.ErrLeaseExpired) {
+		if errors.Is(err, node.ErrLeaseExpired) {
 			l, err = r.lookUpLog(t)
 		}
 		return err
@@ -198,7 +199,7 @@ func (c *conn) awaitLease(lookup func() error) {
 		return
 	}
 	// Polls are counted, not timed: a further pause of the process must not use up the wait.
-	for polls := leaseWait / leasePoll; errors.Is(lookup(), broker.ErrLeaseExpired); polls-- {
+	for polls := leaseWait / leasePoll; errors.Is(lookup(), node.ErrLeaseExpired); polls-- {
 		if polls == 0 || c.ctx.Err() != nil || c.server.isStopping() {
 			c.leaseTimedOut = time.Now()
 			return

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 )
 
@@ -78,7 +78,7 @@ func TestAwaitLease(t *testing.T) {
 		lookups := func(failures int) (n int) {
 			c.awaitLease(func() error {
 				if n++; n <= failures {
-					return broker.ErrLeaseExpired
+					return node.ErrLeaseExpired
 				}
 				return nil
 			})

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -36,10 +36,10 @@ type txnVerification struct {
 
 // partitionLog returns the log of a partition. A partition that was unavailable during verification stays so for this
 // request: its batch would otherwise be rejected as outside of the transaction, which is fatal to the producer.
-func (tv txnVerification) partitionLog(r *produceResult, t *kmsg.ProduceRequestTopic) (broker.LeaderLog, error) {
+func (tv txnVerification) partitionLog(r *produceResult, t *kmsg.ProduceRequestTopic) (serving.LeaderLog, error) {
 	if tv.unavailable != nil {
 		if err := tv.unavailable[produceTarget{t.Topic, t.TopicID, r.index}]; err != nil {
-			return broker.LeaderLog{}, err
+			return serving.LeaderLog{}, err
 		}
 	}
 	return r.awaitLog(t)

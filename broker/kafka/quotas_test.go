@@ -48,7 +48,7 @@ func fillQuotaRequest(req kmsg.Request) {
 }
 
 // setQuota sets a quota.
-func (n *node) setQuota(entity, key string, value float64) {
+func (n *testNode) setQuota(entity, key string, value float64) {
 	n.t.Helper()
 	if r := roundTrip[*kmsg.AlterClientQuotasResponse](n.dial(), alterQuota(entity, key, value)).
 		Entries[0]; r.ErrorCode != 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/node"
 )
 
 // This file has the APIs for reassignments, leader elections, the controller quorum and the state of replicas.
@@ -38,7 +39,7 @@ func alterPartitionReassignments(ca *call, req *kmsg.AlterPartitionAssignmentsRe
 				continue
 			}
 			list = append(list, broker.Reassignment{
-				TopicPartition: broker.TopicPartition{Topic: t.Topic, Partition: p.Partition}, Replicas: p.Replicas,
+				TopicPartition: node.TopicPartition{Topic: t.Topic, Partition: p.Partition}, Replicas: p.Replicas,
 				SameSize: req.Version >= 1 && !req.AllowReplicationFactorChange,
 			})
 			results = append(results, out)
@@ -95,16 +96,16 @@ func electLeaders(ca *call, req *kmsg.ElectLeadersRequest) kmsg.Response {
 	ctx, cancel := ca.timeoutContext(req.TimeoutMillis)
 	defer cancel()
 	image := ca.conn.server.broker.Image()
-	var list []broker.TopicPartition
+	var list []node.TopicPartition
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			list = append(list, broker.TopicPartition{Topic: t.Topic, Partition: p})
+			list = append(list, node.TopicPartition{Topic: t.Topic, Partition: p})
 		}
 	}
 	if req.Topics == nil {
 		for _, name := range slices.Sorted(maps.Keys(image.Topics)) {
 			for p := range image.Topics[name].Partitions {
-				list = append(list, broker.TopicPartition{Topic: name, Partition: int32(p)})
+				list = append(list, node.TopicPartition{Topic: name, Partition: int32(p)})
 			}
 		}
 	}
@@ -174,7 +175,7 @@ func describeQuorum(ca *call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	return resp
 }
 
-func fillQuorum(out *kmsg.DescribeQuorumResponseTopicPartition, q broker.Quorum) {
+func fillQuorum(out *kmsg.DescribeQuorumResponseTopicPartition, q node.Quorum) {
 	out.LeaderID, out.LeaderEpoch, out.HighWatermark = q.Leader, int32(q.Term), int64(q.Commit)
 	now := time.Now().UnixMilli()
 	for _, m := range q.Members {

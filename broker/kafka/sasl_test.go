@@ -140,7 +140,7 @@ func TestDoors(t *testing.T) {
 	}
 }
 
-func saslNode(t *testing.T, settings ...string) *node {
+func saslNode(t *testing.T, settings ...string) *testNode {
 	return startNode(t, Options{}, append([]string{
 		"listeners=SASL_PLAINTEXT://127.0.0.1:0", "sasl.enabled.mechanisms=PLAIN",
 		"connection.failed.authentication.delay.ms=1",

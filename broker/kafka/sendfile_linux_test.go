@@ -20,7 +20,7 @@ const sentFile = "data/topics/t-0/00000000000000000000.log"
 
 // stalledFetch starts a node on the real disk. It returns while the node is sending a file larger than the socket
 // buffers to a peer that is not reading yet. want is the records that the response to req must contain.
-func stalledFetch(t *testing.T) (n *node, p *peer, req *kmsg.FetchRequest, want []byte) {
+func stalledFetch(t *testing.T) (n *testNode, p *peer, req *kmsg.FetchRequest, want []byte) {
 	t.Chdir(t.TempDir())
 	n = startWithListener(t, vfs.OS, func(l net.Listener) net.Listener { return l }, Options{})
 	id := n.create("t", 1)

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/security/quota"
 )
 
@@ -232,7 +233,7 @@ func (ca *call) chargeMutations(partitions int, strictFrom int16) error {
 	wait := ca.conn.server.quotas.tracker.RecordMutations(*l, float64(partitions), strict, now)
 	ca.throttleFor(quota.Mutations, wait, now)
 	if strict && wait > 0 {
-		return &broker.Error{
+		return &node.Error{
 			Code: kerr.ThrottlingQuotaExceeded.Code, Message: "The throttling quota has been exceeded.",
 		}
 	}

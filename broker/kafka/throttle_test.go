@@ -21,7 +21,7 @@ import (
 var shortWindow = []string{"quota.window.num=2", "quota.window.size.seconds=1", "controller.quota.window.num=1"}
 
 // throttleCount returns how often clients were throttled by a quota.
-func (n *node) throttleCount(k quota.Kind) int64 { return n.s.Stats().Throttled[k.String()].Count }
+func (n *testNode) throttleCount(k quota.Kind) int64 { return n.s.Stats().Throttled[k.String()].Count }
 
 // sendAsOther sends a request with another client ID.
 func (p *peer) sendAsOther(req kmsg.Request) {
@@ -241,7 +241,7 @@ func TestListenerRates(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- n.s.ServeNamed("SLOW", l) }()
-	slow := &node{t: t, addr: l.Addr().String()}
+	slow := &testNode{t: t, addr: l.Addr().String()}
 	for range 4 {
 		roundTrip[*kmsg.MetadataResponse](n.dial(), metadataRequest(12, false))
 	}

@@ -29,18 +29,18 @@ func TestTransactions(t *testing.T) {
 		t.Run("one node, "+versions.name, func(t *testing.T) {
 			n := startNode(t, Options{})
 			n.create("t", 3)
-			transact(t, []*node{n}, versions.opt)
+			transact(t, []*testNode{n}, versions.opt)
 		})
 		t.Run("three nodes, "+versions.name, func(t *testing.T) {
 			c := startCluster(t, []int32{1, 2, 3}, "default.replication.factor=3", "min.insync.replicas=2",
 				"transaction.state.log.num.partitions=6")
 			c.nodes[1].create("t", 3)
-			transact(t, []*node{c.nodes[1], c.nodes[2], c.nodes[3]}, versions.opt)
+			transact(t, []*testNode{c.nodes[1], c.nodes[2], c.nodes[3]}, versions.opt)
 		})
 	}
 }
 
-func transact(t *testing.T, nodes []*node, versions kgo.Opt) {
+func transact(t *testing.T, nodes []*testNode, versions kgo.Opt) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cl := nodes[0].client(versions, kgo.TransactionalID("x"), kgo.DefaultProduceTopic("t"),

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -17,7 +17,7 @@ import (
 type txnClient struct {
 	t                   *testing.T
 	leader, coordinator *peer
-	node                *node // that leads the partition
+	node                *testNode // that leads the partition
 	id                  string
 	txn.Producer
 	sequence int32
@@ -41,7 +41,7 @@ func onNodeAndCluster(t *testing.T, test func(*testing.T, *txnClient), pairs ...
 	})
 }
 
-func findTxnCoordinator(t *testing.T, n *node) (id int32) {
+func findTxnCoordinator(t *testing.T, n *testNode) (id int32) {
 	p, find := n.dial(), withVersion(kmsg.NewPtrFindCoordinatorRequest(), 4)
 	find.CoordinatorType, find.CoordinatorKeys = 1, []string{"x"}
 	testenv.Eventually(t, "a transaction coordinator", func() bool {
@@ -52,7 +52,7 @@ func findTxnCoordinator(t *testing.T, n *node) (id int32) {
 	return id
 }
 
-func newTxnClient(t *testing.T, leader, coordinator *node) *txnClient {
+func newTxnClient(t *testing.T, leader, coordinator *testNode) *txnClient {
 	c := &txnClient{t: t, leader: leader.dial(), coordinator: coordinator.dial(), node: leader, id: "x"}
 	findTxnCoordinator(t, leader)
 	req := withVersion(kmsg.NewPtrInitProducerIDRequest(), 5)
@@ -65,13 +65,13 @@ func newTxnClient(t *testing.T, leader, coordinator *node) *txnClient {
 	return c
 }
 
-func (c *txnClient) log() broker.LeaderLog {
+func (c *txnClient) log() serving.LeaderLog {
 	c.t.Helper()
 	l, err := c.node.b.Replica("t", 0)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return broker.LeaderLog{Log: l}
+	return serving.LeaderLog{Log: l}
 }
 
 // produce sends one transactional record with the given sequence and returns the error code.

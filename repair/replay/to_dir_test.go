@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
@@ -89,8 +90,8 @@ func (n *node) create(topic string) {
 }
 
 // logs returns all open partitions in random order, and makes their segments small.
-func (n *node) logs() []broker.LeaderLog {
-	var out []broker.LeaderLog
+func (n *node) logs() []serving.LeaderLog {
+	var out []serving.LeaderLog
 	for _, p := range n.b.Partitions() {
 		l, err := n.b.Log(p.Topic, p.Partition)
 		if err != nil {
@@ -105,7 +106,7 @@ func (n *node) logs() []broker.LeaderLog {
 	return out
 }
 
-func (n *node) append(l broker.LeaderLog) {
+func (n *node) append(l serving.LeaderLog) {
 	b := batch.NewBuilder(batch.Codec(n.rng.IntN(5)))
 	count := 1 + n.rng.IntN(6)
 	for i := range count {
@@ -129,7 +130,7 @@ func (n *node) append(l broker.LeaderLog) {
 }
 
 // randomBoundary returns the base offset of a random batch, or the log end offset.
-func (n *node) randomBoundary(l broker.LeaderLog) int64 {
+func (n *node) randomBoundary(l serving.LeaderLog) int64 {
 	at := []int64{l.LogEnd()}
 	for next := l.LogStart(); next < l.LogEnd(); {
 		raw, err := l.Read(partition.ReadRequest{Offset: next, UpTo: l.LogEnd(), MaxBytes: 1 << 20, AtLeastOne: true})

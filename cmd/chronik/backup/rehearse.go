@@ -15,6 +15,7 @@ import (
 
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -116,7 +117,7 @@ func (o *rehearseOptions) rehearse(ctx context.Context, a *output.App, url strin
 	if !o.planOnly {
 		r.Result, err = o.restoreToTemporaryNode(ctx, a, plan, when)
 	}
-	if failure, ok := errors.AsType[*broker.RestoreError](err); ok {
+	if failure, ok := errors.AsType[*restorer.Error](err); ok {
 		err = failure.Err // explain adds the URL
 	}
 	if output.ExitCode(err) == output.ExitNoSpace {
@@ -142,7 +143,7 @@ func (o *rehearseOptions) restoreToTemporaryNode(
 	node, err := broker.Open(ctx, broker.Options{
 		DataDir: dir, Config: cfg, FS: vfs.OS, Logger: slog.New(slog.DiscardHandler),
 		Version: output.BuildInfo().Version,
-		Restore: &broker.RestoreOptions{URL: o.url, When: when, AcceptLoss: restore.AnyLoss, FailFast: true},
+		Restore: &restorer.Options{URL: o.url, When: when, AcceptLoss: restore.AnyLoss, FailFast: true},
 	})
 	if err != nil {
 		return nil, err

@@ -7,12 +7,13 @@ import (
 	"strings"
 	"syscall"
 
-	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/cluster/consensus"
 	"chronik.dev/chronik/broker/cluster/raftlog"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/statefile"
@@ -117,7 +118,7 @@ var exitCauses = []struct {
 	{recovery.ErrNoCheckpoint, ExitCorrupt},
 	{datadir.ErrNoIdentity, ExitCorrupt},
 	{writer.ErrNoSpace, ExitNoSpace},
-	{broker.ErrNoRoom, ExitNoSpace},
+	{restorer.ErrNoRoom, ExitNoSpace},
 	{vfs.ErrLocked, ExitRunning},
 	{syscall.ENOSPC, ExitNoSpace},
 	{syscall.EIO, ExitIO},
@@ -141,7 +142,7 @@ func ExitCode(err error) int {
 	var versionErr *statefile.VersionError
 	var raftDamage *raftlog.DamageError
 	var badStateFile *statefile.UnusableError
-	var refusal *broker.PermanentError
+	var refusal *node.PermanentError
 	var rejectedRestore *restore.RejectedError
 	var ambiguousTime *archive.AmbiguousTimeError
 	switch {

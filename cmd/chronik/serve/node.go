@@ -16,10 +16,12 @@ import (
 
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/security/audit"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/vfs"
@@ -37,7 +39,7 @@ const (
 // server is a running node: the broker, its listeners and its admin endpoint.
 type server struct {
 	cfg         *config.Config
-	restore     *broker.RestoreOptions // nil without --restore
+	restore     *restorer.Options // nil without --restore
 	log         *slog.Logger
 	started     time.Time
 	process     *processInfo
@@ -67,11 +69,11 @@ func newServer(a *output.App, cfg *config.Config) *server {
 }
 
 // runNode runs a node until it receives a signal or fails.
-func runNode(a *output.App, cfg *config.Config, restore *broker.RestoreOptions) (err error) {
+func runNode(a *output.App, cfg *config.Config, restore *restorer.Options) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	defer func() {
-		if ctx.Err() != nil && errors.Is(err, broker.ErrRestart) {
+		if ctx.Err() != nil && errors.Is(err, node.ErrRestart) {
 			err = nil // a signal takes precedence; the next startup rejoins
 		}
 	}()

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
@@ -40,7 +40,7 @@ func (r *restoreFlags) add(cmd *cobra.Command) {
 }
 
 // options validates the flags. It returns nil without --restore.
-func (r *restoreFlags) options(cmd *cobra.Command) (*broker.RestoreOptions, error) {
+func (r *restoreFlags) options(cmd *cobra.Command) (*restorer.Options, error) {
 	if changed := cmd.Flags().Changed; !changed("restore") {
 		if changed("at") || changed("accept-loss") {
 			return nil, usage.Error(errors.New("--at and --accept-loss need --restore URL"))
@@ -60,7 +60,7 @@ func (r *restoreFlags) options(cmd *cobra.Command) (*broker.RestoreOptions, erro
 	case r.acceptLoss < 0:
 		return nil, usage.Error(errors.New("--accept-loss must not be negative"))
 	}
-	return &broker.RestoreOptions{URL: location.String(), When: when, AcceptLoss: r.acceptLoss}, nil
+	return &restorer.Options{URL: location.String(), When: when, AcceptLoss: r.acceptLoss}, nil
 }
 
 // awaitRestore returns when the cluster is not being restored. Until then it closes the connections of clients.
@@ -128,7 +128,7 @@ func rejectClients(sockets []net.Listener) (stop func()) {
 
 // explainRestore adds the next step to the error of a restore. It returns nil for other errors.
 func explainRestore(err error) error {
-	failure, ok := errors.AsType[*broker.RestoreError](err)
+	failure, ok := errors.AsType[*restorer.Error](err)
 	if !ok {
 		return nil
 	}
@@ -145,7 +145,7 @@ func explainRestore(err error) error {
 	case errors.Is(err, store.ErrOffline):
 		next = store.OfflineAdvice
 	case code == output.ExitRefused, code == output.ExitVersion, errors.Is(err, archive.ErrNoPoint),
-		errors.Is(err, broker.ErrStoreSettings):
+		errors.Is(err, restorer.ErrStoreSettings):
 		return failure // these errors have their next step
 	case archive.IsDamage(err):
 		next = "to find the points that are intact, run: chronik archive verify --deep " +

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/vfs"
@@ -83,7 +83,7 @@ A misspelled key is an error, and the message suggests the closest valid key.`,
 				return err
 			}
 			for {
-				if err = runNode(a, cfg, restoreOptions); !errors.Is(err, broker.ErrRestart) {
+				if err = runNode(a, cfg, restoreOptions); !errors.Is(err, node.ErrRestart) {
 					if explained := explainRestore(err); explained != nil {
 						return explained
 					}

@@ -1,0 +1,207 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"chronik.dev/chronik/broker/cluster/controller"
+	"chronik.dev/chronik/broker/cluster/guard"
+	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/logstate"
+)
+
+const (
+	heartbeatInterval = time.Second
+	heartbeatTimeout  = time.Second // limits one round of heartbeats
+)
+
+// Heartbeater exchanges heartbeats with all other nodes. They carry the durable position of the sender, whether its
+// disk is full, and the clock of the receiver.
+//
+// A disk that is restored from a snapshot is consistent, but has lost votes and acknowledged records. Only the other
+// nodes can tell. So every node keeps the durable positions of the others in its checkpoints, and guard.Directory
+// compares them with the data directory after a restart.
+type Heartbeater struct {
+	*node.Env
+	life       *node.Lifecycle
+	meta       *node.MetaClient
+	storage    *node.Storage
+	space      *node.DiskSpace
+	clock      *guard.Clock
+	guard      *guard.Directory
+	registrar  *Registrar
+	lease      *Lease
+	membership *Manager
+
+	positions controller.PositionTracker // the highest durable position of each other data directory
+	responses sync.Map                   // the time.Time of each node's last response, by node ID; removed by a failure
+	stops     peerStops
+}
+
+// NewHeartbeater creates the part that sends and receives heartbeats.
+func NewHeartbeater(
+	p *node.Parts, clock *guard.Clock, reg *Registrar, members *Manager,
+) *Heartbeater {
+	return &Heartbeater{
+		Env:        p.Env,
+		life:       p.Life,
+		meta:       p.Meta,
+		storage:    p.Storage,
+		space:      p.Space,
+		clock:      clock,
+		guard:      members.guard,
+		registrar:  reg,
+		lease:      members.lease,
+		membership: members,
+	}
+}
+
+// Positions returns the highest durable positions that the other nodes have reported.
+func (h *Heartbeater) Positions() *controller.PositionTracker { return &h.positions }
+
+// StopConditions returns a condition for each registered node that has stopped itself.
+func (h *Heartbeater) StopConditions() []condition.Condition {
+	return h.stops.conditions(h.meta.Image())
+}
+
+// IsResponsive reports whether a node is this one, or has recently responded to its latest heartbeat.
+func (h *Heartbeater) IsResponsive(node int32) bool {
+	last, responded := h.responses.Load(node)
+	return node == h.NodeID || (responded && time.Since(last.(time.Time)) < 3*heartbeatInterval)
+}
+
+// LoadPositions reads the positions of the other nodes from the last checkpoint.
+func (h *Heartbeater) LoadPositions() {
+	if !h.IsClustered() {
+		return
+	}
+	if c, _, err := logstate.LoadCheckpoint(h.FS, h.Dir.Path(), h.Dir.Identity().DirectoryID); err == nil {
+		_ = h.positions.Decode(c.PeerPositions) // recovery reports a damaged checkpoint
+	}
+}
+
+// DurablePosition returns how far the fsynced logs of this node reach. It uses the applied Raft index, because the end
+// of the Raft log can be truncated.
+func (h *Heartbeater) DurablePosition() controller.DurablePosition {
+	return controller.DurablePosition{LSN: uint64(h.storage.WAL().Synced()), RaftIndex: h.meta.Raft().Status().Applied}
+}
+
+// Run sends heartbeats until the node closes.
+func (h *Heartbeater) Run() {
+	if !h.IsClustered() {
+		return
+	}
+	ticker := time.NewTicker(heartbeatInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-h.life.Quit():
+			return
+		case <-ticker.C:
+			h.space.Check()
+			h.membership.resignIfDiskUnusable(h.life.Draining())
+			h.SendHeartbeats()
+			h.registrar.registerRollback()
+		}
+	}
+}
+
+// SendHeartbeats sends one heartbeat to every verified member, and evaluates the responses.
+func (h *Heartbeater) SendHeartbeats() {
+	ctx, cancel := context.WithTimeout(h.life.Draining(), heartbeatTimeout)
+	defer cancel()
+	position := h.DurablePosition()
+	request := &peerpb.BeatRequest{
+		NodeId: h.NodeID, SyncedLsn: position.LSN, RaftIndex: position.RaftIndex,
+		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.IsRollbackRegistered(),
+	}
+	var wg sync.WaitGroup
+	for _, other := range h.meta.Image().Brokers {
+		// An unverified member must not learn this process's position before it was probed. Its record of the earlier
+		// process is the evidence of a rollback.
+		if other.NodeID == h.NodeID || !h.guard.IsVerified(other.Member) {
+			continue
+		}
+		wg.Go(func() {
+			sent := time.Now()
+			response, err := h.Network.Beat(ctx, other.Member, request)
+			if err != nil {
+				h.responses.Delete(other.NodeID)
+				return // the next round retries
+			}
+			h.responses.Store(other.NodeID, time.Now())
+			h.clock.ObservePeer(other.NodeID, sent, response)
+			h.guard.CheckLiveRollback(other.NodeID, response)
+		})
+	}
+	wg.Wait()
+}
+
+// HandleHeartbeat responds to a heartbeat, a probe or a lease request of another node.
+func (h *Heartbeater) HandleHeartbeat(
+	ctx context.Context, from peer.Node, r *peerpb.BeatRequest,
+) (*peerpb.BeatResponse, error) {
+	if h.lease.controller == nil {
+		return nil, errors.New(h.SingleNodeReason())
+	}
+	h.stops.observe(h.meta.Image(), from, r.GetStop())
+	h.space.SetPeerFull(from.ID, r.GetDiskFull())
+	highest := h.recordPosition(ctx, from, r)
+	status := h.meta.Raft().Status()
+	response := &peerpb.BeatResponse{
+		Leader: status.Leader, HighestLsn: highest.LSN, HighestRaftIndex: highest.RaftIndex,
+		LastTerm: status.LastTerm, LastIndex: status.LastIndex, Voters: node.AllVoters(status.ConfState),
+	}
+	response.TimeMs, response.ClockJumped = h.clock.Reading()
+	if h.guard.Suspension() != nil {
+		// The metadata of a suspended member is out of date, so it makes no claim about the sender.
+		response.Suspended, response.Leader = true, 0
+		return response, nil
+	}
+	known := h.meta.Image().Brokers[from.ID]
+	if known != nil && !known.Fenced && known.Directory == from.Directory && known.Peer != from.Address {
+		response.RunningAt = known.Peer // the sender may be a copy of the node at that address
+	}
+	if !node.IsQuorumMember(status.ConfState, from.Member) {
+		// The applied index lets the sender tell a removal from metadata that is merely older than its own.
+		response.RemovedBy = status.Applied
+	}
+	if r.GetBrokerEpoch() == 0 { // the sender requests no lease
+		return response, nil
+	}
+	lease, err := h.lease.controller.HandleHeartbeat(ctx, from.ID, r.GetBrokerEpoch())
+	response.LeaseMs = uint32(lease.Milliseconds())
+	return response, err
+}
+
+// recordPosition stores the durable position that another node reports, and returns the highest that this node is known
+// to have had.
+func (h *Heartbeater) recordPosition(
+	ctx context.Context, from peer.Node, r *peerpb.BeatRequest,
+) controller.DurablePosition {
+	reported := controller.DurablePosition{LSN: r.GetSyncedLsn(), RaftIndex: r.GetRaftIndex()}
+	// The sender has registered a rollback, so its old positions no longer apply. If they were kept, it would detect
+	// the same rollback at every startup.
+	if r.GetResetExtent() {
+		h.positions.Reset(from.Directory, reported)
+	}
+	highest := h.positions.Observe(from.Directory, reported)
+	if reported != (controller.DurablePosition{}) || r.GetBrokerEpoch() != 0 {
+		return highest
+	}
+	// This is a probe. A leader also knows what the member has acknowledged since its last report. Entries that are not
+	// committed do not count, because another leader may have truncated them.
+	commit := h.meta.Raft().Status().Commit
+	members, _ := h.meta.Raft().Members(ctx) // fails if this node is stopping or the call was canceled
+	for _, m := range members {
+		if m.ID == from.Member {
+			highest.RaftIndex = max(highest.RaftIndex, min(m.Match, commit))
+		}
+	}
+	return highest
+}

@@ -1,0 +1,178 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"chronik.dev/chronik/broker/cluster/controller"
+	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
+)
+
+// diskStallLimit is how long one write may take before the node relinquishes its lease. A write normally takes
+// milliseconds.
+const diskStallLimit = 3 * time.Second
+
+// Lease runs both sides of the broker leases. Its keeper renews the lease of this node. Its controller grants
+// leases and fences brokers while this node is the active controller. A single node has neither.
+type Lease struct {
+	*node.Env
+	life      *node.Lifecycle
+	meta      *node.MetaClient
+	storage   *node.Storage
+	space     *node.DiskSpace
+	registrar *Registrar
+
+	controller *controller.Controller                 // set by Open
+	keeper     atomic.Pointer[controller.LeaseKeeper] // nil until the node has registered
+}
+
+// NewLease creates a manager without a controller and without a lease.
+func NewLease(p *node.Parts, reg *Registrar) *Lease {
+	return &Lease{
+		Env:       p.Env,
+		life:      p.Life,
+		meta:      p.Meta,
+		storage:   p.Storage,
+		space:     p.Space,
+		registrar: reg,
+	}
+}
+
+// StartController creates the controller. Raft must be running.
+func (l *Lease) StartController() {
+	if !l.IsClustered() {
+		return
+	}
+	raft := l.meta.Raft()
+	// The controller has its own proposer, so its commands do not queue after those of the broker.
+	proposer := metadata.NewProposer(node.NewIncarnation())
+	l.controller = controller.New(controller.Options{
+		IsLeader: func() (uint64, bool) {
+			status := raft.Status()
+			return status.Term, status.Leader == status.MemberID
+		},
+		ConfirmLeadership: func(ctx context.Context) error {
+			_, err := raft.ReadIndex(ctx)
+			return err
+		},
+		Image: l.meta.Image,
+		Propose: func(ctx context.Context, command proto.Message) (metadata.Result, error) {
+			data, err := proposer.Encode(time.Now().UnixMilli(), command)
+			if err != nil {
+				return metadata.Result{}, err
+			}
+			result, err := raft.Propose(ctx, data)
+			if err == nil {
+				err = result.Err
+			}
+			return result, err
+		},
+		MinISR:        l.meta.DefaultMinISR,
+		AutoRebalance: func() bool { return l.meta.Config().AutoLeaderRebalance() },
+		IsDiskFull:    l.space.IsFull,
+		Logger:        l.Logger,
+	})
+}
+
+// StopController stops the controller, if it was started.
+func (l *Lease) StopController() {
+	if l.controller != nil {
+		l.controller.Close()
+	}
+}
+
+// StartKeeper begins to renew the lease. The node must have registered.
+func (l *Lease) StartKeeper() {
+	if l.controller == nil {
+		return
+	}
+	l.meta.MarkLeased()
+	l.keeper.Store(controller.NewLeaseKeeper(controller.LeaseKeeperOptions{
+		NodeID: l.NodeID, Directory: l.Dir.Identity().DirectoryID, Image: l.meta.Image, Heartbeat: l.requestLease,
+		Logger: l.Logger,
+		Register: func(ctx context.Context) error {
+			// A node whose disk has stalled stays fenced. Registering would make it eligible for leaderships that it
+			// cannot serve.
+			if err := l.CheckDiskStall(); err != nil {
+				return err
+			}
+			return l.registrar.renewRegistration(ctx)
+		},
+	}))
+}
+
+// StopKeeper ends the renewals of the lease, if they were started.
+func (l *Lease) StopKeeper() {
+	if k := l.keeper.Load(); k != nil {
+		k.Close()
+	}
+}
+
+// HoldsLease reports whether this node may lead replicated partitions, because no other node can have replaced it.
+func (l *Lease) HoldsLease() bool {
+	k := l.keeper.Load()
+	return k == nil || k.HoldsLease()
+}
+
+// HasLostQuorum reports whether this node is cut off from a majority of the controller quorum, so that its metadata may
+// be out of date. Only a majority can renew a lease. An election takes less time than a lease lasts, so it does not
+// count. A learner never campaigns and keeps naming a lost leader, so a lease that stays expired is enough.
+func (l *Lease) HasLostQuorum() bool {
+	k := l.keeper.Load()
+	if k == nil || k.HoldsLease() || l.life.IsLeaving() {
+		return false
+	}
+	return l.meta.Raft().Status().Leader == 0 || k.ExpiredFor() > controller.LeaseDuration
+}
+
+// CheckDiskStall returns an error if a write to the WAL or the Raft log has stalled. The node then requests no lease,
+// because it can neither acknowledge records nor apply new metadata.
+func (l *Lease) CheckDiskStall() error {
+	if busy := max(l.storage.WAL().BusyFor(), l.meta.Raft().BusyDuration()); busy > diskStallLimit {
+		return fmt.Errorf("the disk of %s has stalled, or has no space for metadata: nothing was written for %v",
+			l.Dir.Path(), busy.Round(time.Second))
+	}
+	return nil
+}
+
+// requestLease sends a heartbeat to the active controller, and returns the duration of the lease that it grants.
+func (l *Lease) requestLease(ctx context.Context, brokerEpoch int64) (time.Duration, error) {
+	if err := l.CheckDiskStall(); err != nil {
+		return 0, err
+	}
+	status := l.meta.Raft().Status()
+	if status.Leader == status.MemberID {
+		return l.controller.HandleHeartbeat(ctx, l.NodeID, brokerEpoch)
+	}
+	if status.Leader == 0 {
+		return 0, errors.New("the controller quorum has no leader")
+	}
+	response, err := l.Network.Beat(ctx, status.Leader, &peerpb.BeatRequest{
+		NodeId: l.NodeID, BrokerEpoch: brokerEpoch, DiskFull: l.space.IsFull(l.NodeID),
+	})
+	return time.Duration(response.GetLeaseMs()) * time.Millisecond, err
+}
+
+// HandlePeerLost speeds up the failover when the process of another node appears to have exited.
+func (l *Lease) HandlePeerLost(node peer.Node) {
+	if !l.meta.IsRaftStarted() {
+		return
+	}
+	// If the lost node was the Raft leader, this member need not wait for the election timeout before it votes for
+	// another.
+	l.meta.Raft().ReportProcessExit(node.Member)
+	if l.controller != nil {
+		l.controller.ReportDisconnect(node.ID)
+	}
+	if k := l.keeper.Load(); k != nil {
+		k.HeartbeatSoon()
+	}
+}

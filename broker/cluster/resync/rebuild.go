@@ -1,0 +1,285 @@
+package resync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/broker/storage/rebuild"
+	"chronik.dev/chronik/broker/storage/salvage"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// An offline replica is normally resynced from its leader. When the leader is damaged too, the topic is compacted, that
+// resync has failed, or the offline replica is itself the last member of the ISR, its log is rebuilt from all replicas
+// that can be reached. The old files stay until the new log is complete. Offsets that no replica has keep the partition
+// offline until an operator accepts their loss.
+
+// errResyncWaiting means that a resync waits for another node or for an operator. It does not count as a failure.
+var errResyncWaiting = errors.New("the repair waits for another node, or for an operator")
+
+// restoredLog is the result of restoreLog.
+type restoredLog struct {
+	state  logstate.State // at which the log is opened
+	result rebuild.ResyncResult
+}
+
+// restoreLog writes the files of an offline replica. others are the summaries of the other replicas.
+func (r *Resyncer) restoreLog(
+	ctx context.Context, task resyncTask, h *resyncHistory, others []replica.Summary,
+) (restoredLog, error) {
+	if task.Leader == r.NodeID {
+		return r.restoreAsLeader(ctx, task, h, others)
+	}
+	i := slices.IndexFunc(others, func(o replica.Summary) bool { return o.Node == task.Leader })
+	if i < 0 {
+		return restoredLog{}, fmt.Errorf("no log summary from the leader, node %d: %w", task.Leader,
+			replica.ErrResyncUnavailable)
+	}
+	leader := others[i]
+	// A leader of an older release cannot describe its log, so a plain copy is the only option.
+	if leader.Legacy {
+		return r.copyFromLeader(ctx, task, h.localFailures > 1)
+	}
+	// The leader has neither led nor caught up since its node restarted, so its log may be incomplete. A copy of it
+	// could discard records that only this replica has.
+	if !leader.Current {
+		r.reportOfflineLeader(task, h, leader)
+		return restoredLog{}, errResyncWaiting
+	}
+	// The resync discards what the leader does not have, so, like the truncation of a follower, it must not discard
+	// committed records without an unclean election or an accepted loss.
+	manager := r.replication.Manager()
+	assignment, _ := manager.Assignment(task.id)
+	own := r.lastKnownSummary(task.id)
+	if manager.RejectTruncation(task.id, task.name, assignment, own.Truncation(assignment, leader.CommonEnd(&own))) {
+		return restoredLog{}, errResyncWaiting
+	}
+	// If the leader is intact and the topic is not compacted, the first attempt keeps the intact segments and copies
+	// the rest from the leader. In the other cases, or if that fails, the log is assembled from all replicas. After
+	// three failures that the leader did not cause, the local files are discarded and everything is copied.
+	canCopy := !leader.Corrupt && !node.LogConfigOf(r.meta.Config(), task.topic).Compact
+	if fromScratch := h.localFailures > 2; fromScratch || (canCopy && h.localFailures == 0) {
+		return r.copyFromLeader(ctx, task, fromScratch)
+	}
+	own, err := r.offline.awaitSummary(task.id)
+	if err != nil {
+		return restoredLog{}, err
+	}
+	// The leader comes first, so that a compacted log is taken from one replica if at all possible.
+	sources := slices.Concat(others[i:i+1], []replica.Summary{own}, others[:i], others[i+1:])
+	// The new log covers what this replica shared with the leader and everything that is committed. Normal replication
+	// fetches the rest.
+	end := min(max(leader.CommonEnd(&own), leader.HighWatermark), leader.End)
+	restored, err := r.rebuildLog(ctx, task, leader, sources, rebuild.FromReplicasOptions{
+		Start: leader.Start, End: end, HighWatermark: leader.HighWatermark, Epoch: -1,
+	})
+	if gap := (*rebuild.GapError)(nil); errors.As(err, &gap) {
+		// The leader has moved its log start offset, or is damaged there. That is not a local failure.
+		err = fmt.Errorf("%w: %w", replica.ErrResyncUnavailable, err)
+	}
+	return restored, err
+}
+
+// lastKnownSummary describes an offline replica as it was before the damage, without reading its files.
+func (r *Resyncer) lastKnownSummary(id ident.TopicPartition) replica.Summary {
+	if entry, _ := r.logs.OfflineEntry(id); entry.Log != nil {
+		old := entry.Log
+		epochs, end := old.Epochs()
+		return replica.Summary{Epochs: epochs, Start: old.LogStart(), End: end, HighWatermark: old.HighWatermark()}
+	}
+	st, _ := r.storage.Checkpointer().State(id.TopicID, id.Partition)
+	return replica.Summary{Epochs: st.Epochs, Start: st.LogStart, End: st.End, HighWatermark: st.HighWatermark}
+}
+
+// copyFromLeader keeps the intact segments of a replica, unless fromScratch is set, and copies the rest from the
+// leader.
+func (r *Resyncer) copyFromLeader(
+	ctx context.Context, task resyncTask, fromScratch bool,
+) (restored restoredLog, err error) {
+	stream, err := r.replication.Manager().OpenResyncStream(ctx, task.id, task.Leader, task.LeaderEpoch)
+	if err != nil {
+		return restored, err
+	}
+	defer stream.Close()
+	defer r.offline.InvalidateScan(task.id)
+	checkpointed, _ := r.storage.Checkpointer().State(task.id.TopicID, task.id.Partition)
+	o := rebuild.ResyncOptions{
+		Leader: stream, Epoch: task.LeaderEpoch, Segments: checkpointed.Segments, FromScratch: fromScratch,
+		Quarantine: r.Dir.Quarantine,
+	}
+	restored.state, restored.result, err = rebuild.ResyncFromLeader(r.storage.LogEnv().RebuildEnv(), task.identity(),
+		r.logConfig(task), o)
+	return restored, err
+}
+
+// restoreAsLeader rebuilds an offline replica that the metadata names as the leader, or hands the partition over to a
+// better replica.
+func (r *Resyncer) restoreAsLeader(
+	ctx context.Context, task resyncTask, h *resyncHistory, others []replica.Summary,
+) (restoredLog, error) {
+	manager, id, epoch := r.replication.Manager(), task.id, task.LeaderEpoch
+	// Another ISR member that is intact and has every record known to be committed can lead at once, which is faster
+	// than a rebuild.
+	committed := r.lastKnownSummary(id).HighWatermark
+	canTakeOver := func(o replica.Summary) bool {
+		return slices.Contains(task.ISR, o.Node) && (o.Legacy || (o.Current && !o.Corrupt && o.End >= committed))
+	}
+	if slices.ContainsFunc(others, canTakeOver) {
+		r.registrar.Reregister() // the registration reports the damage, which takes this replica out of the ISR
+		return restoredLog{}, errResyncWaiting
+	}
+	// No ISR member can take over. The summaries of all replicas decide whether this one hands over, waits or rebuilds
+	// its log.
+	own, err := r.offline.awaitSummary(id)
+	if err != nil {
+		return restoredLog{}, err
+	}
+	assignment, _ := manager.Assignment(id)
+	if assignment.LeaderEpoch != epoch {
+		return restoredLog{}, errResyncWaiting // the replica manager and the task have different metadata
+	}
+	survey := manager.Survey(id, epoch, others)
+	survey.Own = own
+	decision := replica.Decide(assignment, survey)
+	scanning := slices.ContainsFunc(others, func(o replica.Summary) bool { return o.Scanning })
+	switch {
+	case decision.Action == replica.HandOver:
+		r.Logger.Warn("a damaged replica hands its partition to a better one",
+			"partition", task.name, "node", decision.Node)
+		return restoredLog{}, errors.Join(errResyncWaiting,
+			manager.HandOver(ctx, map[ident.TopicPartition]int32{id: decision.Node}))
+	case decision.Obstacle != "":
+		manager.BlockElected(id, epoch, task.name, &survey, decision)
+		return restoredLog{}, errResyncWaiting
+	case decision.Action == replica.Wait || scanning:
+		// A replica that is still scanning may have batches that this one lacks. A rebuild without it could report a
+		// false gap.
+		return restoredLog{}, errResyncWaiting
+	}
+	// Offsets that no replica has are skipped only if an operator has accepted their loss in this leader epoch.
+	acceptGaps := manager.IsLossAccepted(id, epoch, replica.MissingRange) ||
+		manager.IsLossAccepted(id, epoch, replica.CorruptLeader)
+	if h.gap != nil && (!acceptGaps || h.gap.NoRoomForMarkers) && h.hasSearchedAll(others) {
+		r.reportGap(task, h, survey.Absent) // the same replicas have the same gaps, so the log is not rebuilt again
+		return restoredLog{}, errResyncWaiting
+	}
+	restored, err := r.rebuildLog(ctx, task, own, slices.Concat([]replica.Summary{own}, others),
+		rebuild.FromReplicasOptions{
+			Start: commonLogStart(own, others), End: own.End, HighWatermark: decision.Committed, Epoch: epoch,
+			AcceptGaps: acceptGaps,
+		})
+	if errors.As(err, &h.gap) {
+		for _, o := range others {
+			h.searched = append(h.searched, o.Node)
+		}
+		r.reportGap(task, h, survey.Absent)
+		return restoredLog{}, errResyncWaiting
+	}
+	return restored, err
+}
+
+// commonLogStart returns the highest log start offset among the replicas that share the history of a log.
+func commonLogStart(own replica.Summary, others []replica.Summary) int64 {
+	start := own.Start
+	for _, o := range others {
+		// The log start offset of a replica counts only if it lies in the part that both logs share.
+		if own.CommonEnd(&o) > o.Start {
+			start = max(start, o.Start)
+		}
+	}
+	return start
+}
+
+// hasSearchedAll reports whether all these replicas have already been searched for the gap.
+func (h *resyncHistory) hasSearchedAll(others []replica.Summary) bool {
+	return !slices.ContainsFunc(others, func(o replica.Summary) bool { return !slices.Contains(h.searched, o.Node) })
+}
+
+// rebuildLog assembles the log that target describes from the replicas in sources.
+func (r *Resyncer) rebuildLog(
+	ctx context.Context, task resyncTask, target replica.Summary, sources []replica.Summary,
+	o rebuild.FromReplicasOptions,
+) (restored restoredLog, err error) {
+	for _, s := range sources {
+		// Each source is read only up to the offset where it diverges from the target. After that, the same offsets
+		// hold other records.
+		c := salvage.Source{PieceReader: localSource{r.offline, task.id}, End: min(target.CommonEnd(&s), s.End)}
+		if s.Legacy || s.Scanning || c.End <= o.Start {
+			continue
+		}
+		if s.Node == r.NodeID {
+			c.Local = r.offline.scanned(task.id)
+		} else {
+			stream, err := r.replication.Manager().OpenResyncStream(ctx, task.id, s.Node, task.LeaderEpoch)
+			if err != nil {
+				return restored, err
+			}
+			defer stream.Close()
+			c.PieceReader = stream
+		}
+		o.Replicas = append(o.Replicas, c)
+	}
+	// A replica that has more in common with the target is less likely to hold records that were never committed.
+	slices.SortStableFunc(o.Replicas, func(x, y salvage.Source) int { return cmp.Compare(y.End, x.End) })
+	o.Quarantine = r.Dir.Quarantine
+	restored.state, restored.result, err = rebuild.FromReplicas(r.storage.LogEnv().RebuildEnv(), task.identity(),
+		r.logConfig(task), o)
+	if gap := (*rebuild.GapError)(nil); !errors.As(err, &gap) { // after a gap the old files are unchanged
+		r.offline.InvalidateScan(task.id)
+	}
+	return restored, err
+}
+
+func (t resyncTask) identity() logstate.Identity {
+	return logstate.Identity{Topic: t.topic.Name, ID: t.id.TopicID, Partition: t.id.Partition, RaftIndex: t.Index}
+}
+
+// logConfig returns the configuration of a resynced log.
+func (r *Resyncer) logConfig(task resyncTask) logstate.Config {
+	cfg := node.LogConfigOf(r.meta.Config(), task.topic)
+	cfg.Replicated = true
+	return cfg
+}
+
+// reportGap records that a partition is offline because some offsets are on no replica.
+func (r *Resyncer) reportGap(task resyncTask, h *resyncHistory, absent []int32) {
+	blocked := replica.Blocked{
+		ID: task.id, LeaderEpoch: task.LeaderEpoch, Obstacle: replica.MissingRange, Reason: h.gap.Error(),
+		Absent: slices.DeleteFunc(slices.Clone(absent), func(n int32) bool { return slices.Contains(h.searched, n) }),
+	}
+	if h.gap.NoRoomForMarkers {
+		blocked.Obstacle = replica.MissingMarker
+		blocked.Reason += "; the lost offsets are too few for the markers that would abort those transactions"
+	}
+	if r.replication.Manager().Block(blocked) {
+		r.incidents.Report(partition.Incident{
+			Class: "partition-stopped", Partition: task.name, Next: node.StatusCommand,
+			Message: fmt.Sprintf("partition %s is offline: %s", task.name, blocked.Reason),
+		})
+	}
+}
+
+// reportOfflineLeader records, once, that a replica cannot be resynced because its leader is offline too.
+func (r *Resyncer) reportOfflineLeader(task resyncTask, h *resyncHistory, leader replica.Summary) {
+	if h.reportedOfflineLeader || !leader.Offline {
+		return
+	}
+	h.reportedOfflineLeader = true
+	r.Logger.Warn("a damaged replica waits for its leader, which is damaged too",
+		"partition", task.name, "leader", task.Leader)
+	r.incidents.Append(datadir.Incident{
+		Class: datadir.Offline, Topic: task.topic.Name, TopicID: fmt.Sprintf("%x", task.id.TopicID),
+		Partition: task.id.Partition, Reason: datadir.ReasonLeaderOffline, FirstLSN: uint64(r.storage.WAL().Synced()),
+		Next: node.StatusCommand,
+		Message: fmt.Sprintf("partition %s waits for its leader, node %d, which is damaged too", task.name,
+			task.Leader),
+	})
+}

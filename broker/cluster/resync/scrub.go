@@ -1,0 +1,59 @@
+package resync
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"chronik.dev/chronik/broker/storage/segment"
+)
+
+const (
+	scrubInterval       = 24 * time.Hour
+	scrubBytesPerSecond = 64 << 20
+)
+
+// RunScrubber verifies the checksums of all replicated partitions, after startup and then once a day, until the node
+// closes. It finds corruption in data that no client reads, while the other replicas can still repair it.
+func (r *Resyncer) RunScrubber() {
+	if r.replication.Manager() == nil {
+		return
+	}
+	for wait := resyncInterval; r.life.Sleep(wait); {
+		// The short interval applies until the node is ready, so that the first pass follows soon after startup.
+		if !r.life.IsReady() {
+			continue
+		}
+		wait = scrubInterval
+		began, total, damaged := time.Now(), int64(0), 0
+		for _, l := range r.logs.OpenLogs() {
+			if !l.Config().Replicated {
+				continue
+			}
+			n, err := l.Scrub(r.throttleScrub)
+			total += n
+			var corruption *segment.Error
+			switch {
+			case errors.As(err, &corruption):
+				damaged++
+				r.logs.MarkDamaged(l, err)
+			case r.life.Draining().Err() != nil:
+				return
+			case err != nil:
+				r.Logger.Warn("cannot verify the checksums of a partition", "partition", l.Name(), "error", err)
+			}
+		}
+		r.Logger.Info("checksums compared", "bytes", total, "damaged", damaged,
+			"seconds", fmt.Sprintf("%.1f", time.Since(began).Seconds()))
+	}
+}
+
+// throttleScrub limits the scrubber to scrubBytesPerSecond.
+func (r *Resyncer) throttleScrub(bytes int) error {
+	select {
+	case <-r.life.Draining().Done():
+		return r.life.Draining().Err()
+	case <-time.After(time.Duration(bytes) * time.Second / scrubBytesPerSecond):
+		return nil
+	}
+}

@@ -1,0 +1,164 @@
+package serving
+
+import (
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/cluster/membership"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// LeaderLog is the log of a partition that this node leads, with the leader epoch in which a request found it. The
+// writes of the request belong to that epoch, and the log rejects them once a newer one has begun.
+type LeaderLog struct {
+	*partition.Log
+	Topic string // the name that the request found, which the log loses if the topic is deleted meanwhile
+	Epoch int32
+	// Replicated means that other nodes have replicas, so an fsynced record may be committed much later, or never.
+	Replicated bool
+}
+
+// CheckEpochStarted rejects writes to a partition that was just created and has not begun its first leader epoch.
+func (l LeaderLog) CheckEpochStarted() error {
+	if l.Replicated && l.LeaderEpoch() < 0 {
+		return node.WrapErrorf(node.ErrStaleMetadata, kerr.NotLeaderForPartition,
+			"%s has not begun its first leader epoch yet", l.Name())
+	}
+	return nil
+}
+
+// LeaderLogs finds the logs that this node leads, and decides whether they may be written.
+type LeaderLogs struct {
+	*node.Env
+	meta        *node.MetaClient
+	logs        *node.LogTable
+	rounds      *node.ReconcileRounds
+	storage     *node.Storage
+	lease       *membership.Lease
+	replication *Replication
+}
+
+// NewLeaderLogs creates the lookup of led partitions.
+func NewLeaderLogs(p *node.Parts, lease *membership.Lease, repl *Replication) *LeaderLogs {
+	return &LeaderLogs{
+		Env:         p.Env,
+		meta:        p.Meta,
+		logs:        p.Logs,
+		rounds:      p.Rounds,
+		storage:     p.Storage,
+		lease:       lease,
+		replication: repl,
+	}
+}
+
+// LookupByName is like lookup, but takes a topic name.
+func (ll *LeaderLogs) LookupByName(topic string, index int32) (LeaderLog, error) {
+	t, exists := ll.meta.Image().Topics[topic]
+	if !exists {
+		return LeaderLog{}, node.WrapErrorf(node.ErrStaleMetadata, kerr.UnknownTopicOrPartition,
+			"topic %q does not exist", topic)
+	}
+	return ll.Lookup(t, index)
+}
+
+// Lookup returns a log that this node leads. For a replicated partition the node must hold its lease, which proves that
+// no other node has been elected meanwhile.
+func (ll *LeaderLogs) Lookup(t *metadata.Topic, index int32) (LeaderLog, error) {
+	l, err := ll.LookupIgnoringLease(t, index)
+	if err == nil && l.Replicated && !ll.lease.HoldsLease() {
+		return LeaderLog{}, node.WrapErrorf(node.ErrLeaseExpired, kerr.NotLeaderForPartition,
+			"%s-%d may have another leader by now: the lease of this node has expired", t.Name, index)
+	}
+	return l, err
+}
+
+// LookupIgnoringLease returns a log that this node leads according to its metadata.
+func (ll *LeaderLogs) LookupIgnoringLease(t *metadata.Topic, index int32) (LeaderLog, error) {
+	if index < 0 || int(index) >= len(t.Partitions) {
+		return LeaderLog{}, node.WrapErrorf(node.ErrStaleMetadata, kerr.UnknownTopicOrPartition,
+			"topic %q has %d partitions; there is no partition %d", t.Name, len(t.Partitions), index)
+	}
+	p, id := &t.Partitions[index], ident.TopicPartition{TopicID: t.ID, Partition: index}
+	if p.Leader != ll.NodeID {
+		return LeaderLog{}, notLeaderError(t, index)
+	}
+	l := ll.logs.OpenLog(id)
+	switch {
+	case t.Feed != nil:
+		return LeaderLog{}, node.Errorf(kerr.NotLeaderForPartition, "%s-%d is being restored", t.Name, index)
+	case l == nil || l.Identity().Topic != t.Name:
+		return LeaderLog{}, ll.NotOpenError(t, index)
+	case len(p.Replicas) > 1 && ll.replication.Manager() != nil && !ll.replication.Manager().IsVerified(id, l):
+		// A newly elected leader may lack records that other replicas have. It serves nothing until it has compared its
+		// log with theirs.
+		return LeaderLog{}, node.WrapErrorf(node.ErrStaleMetadata, kerr.NotLeaderForPartition,
+			"%s is comparing its log with the other replicas", l.Name())
+	case len(p.Replicas) > 1:
+		return LeaderLog{l, t.Name, p.LeaderEpoch, true}, nil
+	}
+	// The epoch of the only replica may be ahead of the metadata; see registrar.ObserveAppend.
+	return LeaderLog{l, t.Name, max(p.LeaderEpoch, l.LeaderEpoch()), false}, nil
+}
+
+// notLeaderError is the error for a partition that this node does not lead.
+func notLeaderError(t *metadata.Topic, index int32) error {
+	if leader := t.Partitions[index].Leader; leader >= 0 {
+		return node.Errorf(kerr.NotLeaderForPartition, "%s-%d is led by node %d", t.Name, index, leader)
+	}
+	return node.Errorf(kerr.NotLeaderForPartition,
+		"%s-%d has no leader: none of its in-sync replicas is on a live node", t.Name, index)
+}
+
+// NotOpenError returns why this node has no open log of a partition.
+func (ll *LeaderLogs) NotOpenError(t *metadata.Topic, index int32) error {
+	// A known fault is a storage error. Without one, the reconciler has not reached the partition yet, and the caller
+	// can sync the metadata and retry.
+	if e, offline := ll.logs.OfflineEntry(ident.TopicPartition{TopicID: t.ID, Partition: index}); offline {
+		return node.Errorf(kerr.KafkaStorageError, "%s-%d is offline: %s", t.Name, index, e.Reason)
+	}
+	if err := ll.rounds.Latest().Failed[t.ID]; err != nil {
+		return node.AsError(err)
+	}
+	return node.WrapErrorf(node.ErrStaleMetadata, kerr.NotLeaderForPartition, "%s-%d is not open on this node yet",
+		t.Name, index)
+}
+
+// CheckMinISR returns an error if the ISR of a replicated partition is too small for a write with acks=all.
+func (ll *LeaderLogs) CheckMinISR(l LeaderLog) error {
+	if ll.replication.Manager() == nil {
+		return node.Errorf(kerr.NotEnoughReplicas,
+			"%s has replicas on other nodes, and this node has no peer listener to reach them", l.Name())
+	}
+	return node.AsErrorOrNil(ll.replication.Manager().CheckWritable(node.ReplicaID(l.Log)))
+}
+
+// AdmitInternalWrite waits for space in the WAL and checks the ISR, before a write of a coordinator or a transaction
+// marker. Unlike a produce request, such a write may use the disk reserve.
+func (ll *LeaderLogs) AdmitInternalWrite(l LeaderLog) error {
+	err := ll.storage.WaitForWALSpace()
+	if err == nil && l.Replicated {
+		err = ll.CheckMinISR(l)
+	}
+	return err
+}
+
+// WithReplicationTimeout wraps done so that it is called exactly once: with the first result, or after the timeout with
+// timeoutResult and REQUEST_TIMED_OUT.
+func WithReplicationTimeout[T any](timeout time.Duration, timeoutResult T, done func(T, error)) func(T, error) {
+	var once sync.Once
+	timer := time.AfterFunc(timeout, func() {
+		once.Do(func() {
+			done(timeoutResult,
+				node.Errorf(kerr.RequestTimedOut, "not all in-sync replicas confirmed the change in time"))
+		})
+	})
+	return func(result T, err error) {
+		timer.Stop()
+		once.Do(func() { done(result, err) })
+	}
+}

@@ -1,0 +1,164 @@
+package serving
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/loglimit"
+	"chronik.dev/chronik/internal/vfs"
+)
+
+// Replication holds the replica manager, and handles the cases in which replication may lose records: blocked replicas,
+// unclean elections, and the truncation of a follower.
+type Replication struct {
+	*node.Env
+	meta      *node.MetaClient
+	incidents *node.IncidentLog
+	limited   *slog.Logger // for the messages that a failover causes once for each partition
+
+	manager *replica.Manager
+}
+
+// NewReplication creates the part without a replica manager, which start adds.
+func NewReplication(p *node.Parts) *Replication {
+	return &Replication{
+		Env:       p.Env,
+		meta:      p.Meta,
+		incidents: p.Incidents,
+		limited:   loglimit.New(p.Logger, node.MaxRepeatedLines),
+	}
+}
+
+// Start creates the replica manager. It completes the options with the node ID, the logger, and the handlers of losses.
+func (r *Replication) Start(o replica.Options) {
+	o.NodeID = r.NodeID
+	o.Logger = r.limited
+	o.OnLossAccepted = r.handleLossAccepted
+	o.SaveTruncated = r.saveTruncatedRecords
+	r.manager = replica.NewManager(o)
+}
+
+// Manager returns the replica manager. It is nil before start, and on a node without a network.
+func (r *Replication) Manager() *replica.Manager { return r.manager }
+
+// BlockedReplica is a replica of this node that cannot lead or follow without a risk of losing acknowledged records.
+type BlockedReplica struct {
+	node.TopicPartition
+	replica.Blocked
+	Command string // to run on this node's machine, if an unclean election does not help
+}
+
+// BlockedReplicas lists the blocked replicas of this node.
+func (r *Replication) BlockedReplicas() []BlockedReplica {
+	if r.manager == nil {
+		return nil
+	}
+	var all []BlockedReplica
+	for _, blocked := range r.manager.Blocked() {
+		t := r.meta.Image().VisibleTopic(blocked.ID.TopicID)
+		if t == nil {
+			continue
+		}
+		b := BlockedReplica{TopicPartition: node.TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
+		switch blocked.Obstacle {
+		case replica.MissingMarker:
+			b.Command = "chronik repair plan --dir " + advice.Quote(r.AbsoluteDataDir())
+		case replica.Failing:
+			b.Command = r.DoctorCommand()
+		}
+		all = append(all, b)
+	}
+	slices.SortFunc(all, func(x, y BlockedReplica) int { return strings.Compare(x.Name(), y.Name()) })
+	return all
+}
+
+// AcceptLoss is the unclean election of a partition that has a leader: its blocked replicas proceed.
+func (r *Replication) AcceptLoss(ctx context.Context, tp node.TopicPartition, id ident.TopicPartition) error {
+	accepted, err := r.manager.AcceptLoss(ctx, id)
+	switch {
+	case accepted:
+		return nil
+	case err != nil:
+		return node.Errorf(kerr.RequestTimedOut, "%s: not all replicas could be reached; try again: %v", tp.Name(), err)
+	}
+	return node.Errorf(kerr.ElectionNotNeeded, "%s has a leader", tp.Name())
+}
+
+// handleLossAccepted is called when an operator overrides a blocked replica of this node. It reports a missing tail.
+// The other obstacles are reported when the records are removed, because only then is it known which they are.
+func (r *Replication) handleLossAccepted(blocked replica.Blocked) {
+	t := r.meta.Image().TopicsByID[blocked.ID.TopicID]
+	if t != nil && blocked.Obstacle == replica.MissingTail {
+		what := fmt.Sprintf("an unknown number of records from offset %d on", blocked.End)
+		r.incidents.ReportAcceptedLoss(t, blocked.ID.Partition, logstate.OffsetRange{First: blocked.End}, what)
+	}
+}
+
+// saveTruncatedRecords copies the records that a follower is about to truncate to evidence/, as segment files.
+func (r *Replication) saveTruncatedRecords(l *partition.Log, t replica.Truncation) error {
+	id := l.Identity()
+	name := fmt.Sprintf("truncated.%x.epoch-%d", id.ID[:4], l.LeaderEpoch())
+	dir := filepath.Join(datadir.EvidenceDir, name, l.Name())
+	err := r.copyBatches(l, t.From, t.To, r.Dir.Path(dir))
+	if !t.Committed && !t.Unclean {
+		// This is almost always the unreplicated tail of a former leader, so a failed copy must not keep the replica
+		// out of the ISR.
+		r.limited.Info("a follower truncates records that its leader does not have", "partition", l.Name(),
+			"first_offset", t.From, "last_offset", t.To-1, "kept", dir, "error", err)
+		return nil
+	}
+	// These records may have been acknowledged, so the error keeps the follower from truncating them without a copy.
+	if err != nil {
+		return err
+	}
+	message := fmt.Sprintf("partition %s: an unclean election removed offsets %d to %d, which may have been "+
+		"acknowledged; a copy is in %s", l.Name(), t.From, t.To-1, dir)
+	r.Logger.Error(message)
+	r.incidents.Append(datadir.Incident{
+		Class: datadir.Truncated, Topic: id.Topic, TopicID: fmt.Sprintf("%x", id.ID), Partition: id.Partition,
+		FirstOffset: t.From, LastOffset: t.To - 1, Reason: name, Evidence: dir, Message: message,
+		Next: "chronik wal dump --records " + advice.Quote(filepath.Join(r.AbsoluteDataDir(), dir)),
+	})
+	return nil
+}
+
+// evidenceSegmentBytes limits the size of one file of copyBatches, and so the memory that it needs.
+const evidenceSegmentBytes = 16 << 20
+
+// copyBatches writes the offsets [from, to) of a log into a directory and fsyncs them.
+func (r *Replication) copyBatches(l *partition.Log, from, to int64, dir string) error {
+	if err := vfs.MkdirAll(r.FS, dir); err != nil {
+		return err
+	}
+	for from < to {
+		excerpt, err := l.ReadExcerpt(from, evidenceSegmentBytes)
+		if err != nil || len(excerpt.Batches) == 0 {
+			return err
+		}
+		first, err := batch.Parse(excerpt.Batches)
+		if err != nil {
+			return err
+		}
+		path := filepath.Join(dir, segment.Log.Name(first.BaseOffset))
+		if err := vfs.WriteFile(r.FS, path, excerpt.Batches); err != nil {
+			return err
+		}
+		from = excerpt.End
+	}
+	return nil
+}

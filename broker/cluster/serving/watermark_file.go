@@ -1,0 +1,74 @@
+package serving
+
+import (
+	"slices"
+	"time"
+
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// watermarkInterval is how often the high watermarks are written, if any has changed.
+const watermarkInterval = 500 * time.Millisecond
+
+// WatermarkFile keeps the high watermarks of the replicated partitions in a separate file. A follower never truncates
+// below its high watermark on its own, but after a crash the value in the checkpoint may be a minute old.
+type WatermarkFile struct {
+	*node.Env
+	life *node.Lifecycle
+	logs *node.LogTable
+}
+
+// NewWatermarkFile creates the keeper of the file.
+func NewWatermarkFile(p *node.Parts) *WatermarkFile {
+	return &WatermarkFile{
+		Env:  p.Env,
+		life: p.Life,
+		logs: p.Logs,
+	}
+}
+
+// Run keeps the file up to date until the node closes.
+func (f *WatermarkFile) Run() {
+	if !f.IsClustered() {
+		return
+	}
+	var written, current []datadir.Watermark
+	for f.life.Sleep(watermarkInterval) {
+		if !f.life.IsReady() {
+			continue // the logs have not adopted the values in the file yet
+		}
+		current = current[:0]
+		for _, l := range f.logs.OpenLogs() {
+			if high, id := l.HighWatermark(), l.Identity(); high > 0 && l.Config().Replicated {
+				w := datadir.Watermark{
+					TopicID: id.ID, Partition: id.Partition, Epoch: l.EpochAt(high - 1), Offset: high,
+				}
+				current = append(current, w)
+			}
+		}
+		// A failed write, as on a full disk, leaves the older file, which is still valid.
+		if !slices.Equal(current, written) && f.Dir.WriteWatermarks(current) == nil {
+			// The slices are swapped, so that the next round does not overwrite the values that it compares with.
+			written, current = current, written
+		}
+	}
+}
+
+// Load reads the file, and returns a function that gives the offset up to which a log is known to be committed.
+func (f *WatermarkFile) Load() func(*partition.Log) int64 {
+	stored := map[ident.TopicPartition]datadir.Watermark{}
+	for _, w := range f.Dir.ReadWatermarks() {
+		stored[ident.TopicPartition{TopicID: w.TopicID, Partition: w.Partition}] = w
+	}
+	return func(l *partition.Log) int64 {
+		// The stored value counts only if the log still has that offset, in the same leader epoch.
+		w := stored[node.ReplicaID(l)]
+		if w.Offset > 0 && w.Epoch >= 0 && w.Offset <= l.Offsets().Synced && l.EpochAt(w.Offset-1) == w.Epoch {
+			return max(w.Offset, l.HighWatermark())
+		}
+		return l.HighWatermark()
+	}
+}

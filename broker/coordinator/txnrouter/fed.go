@@ -1,0 +1,48 @@
+package txnrouter
+
+import (
+	"chronik.dev/chronik/broker/coordinator"
+	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/node"
+)
+
+// AbortFedTransactions aborts the transactions that began in fed batches, in the partitions that this node leads. It
+// reports whether any remain. Every new leader does this, so a crash after a takeover leaves no transaction open.
+func (r *Router) AbortFedTransactions() (remaining bool) {
+	results, started := make(chan int16), 0
+	for _, l := range r.logs.OpenLogs() {
+		cfg, id := l.Config(), l.Identity()
+		tp := txn.Partition{Topic: id.Topic, Index: id.Partition}
+		if cfg.Fed || cfg.FedBelow == 0 || !r.isLeaderOf(tp) {
+			continue
+		}
+		for _, producer := range l.OpenFedTransactions() {
+			started++
+			// The marker carries the epochs that the log has recorded, so that the log does not reject it as fenced.
+			r.WriteMarkers(coordinator.Markers{
+				Producer:         txn.Producer{ID: producer.ID, Epoch: producer.Epoch},
+				CoordinatorEpoch: max(0, producer.Coordinator), Partitions: []txn.Partition{tp},
+			}, func(codes []int16) { go func() { results <- codes[0] }() })
+		}
+	}
+	for range started {
+		remaining = <-results != 0 || remaining
+	}
+	return remaining
+}
+
+// RunFedTransactionAborts calls AbortFedTransactions after each round of the reconciler, until the node closes.
+func (r *Router) RunFedTransactionAborts() {
+	for {
+		round := r.meta.Rounds.Latest()
+		// A marker fails while the leader has no lease yet, or too few replicas are in sync.
+		for round.Index > 0 && r.AbortFedTransactions() {
+			if !r.life.Sleep(4 * node.RetryPause) {
+				return
+			}
+		}
+		if r.meta.Rounds.AwaitNext(r.life.Alive(), round) != nil {
+			return
+		}
+	}
+}

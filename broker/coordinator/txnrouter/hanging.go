@@ -1,0 +1,147 @@
+package txnrouter
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/coordinator"
+	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/partition"
+)
+
+const (
+	// hangingTxnGrace is how much longer than transaction.max.timeout.ms a producer may be idle before its transaction
+	// is suspected of hanging. It gives the coordinator time to abort the transaction itself.
+	hangingTxnGrace = 5 * time.Minute
+	// hangingTxnScanTimeout limits the duration of one scan, because each query to an unresponsive coordinator blocks
+	// until it times out. The remaining partitions are left to a later scan.
+	hangingTxnScanTimeout = 30 * time.Second
+)
+
+// AbortHangingTransactions aborts the transactions that are open in partitions that this node leads, and that no
+// coordinator tracks. They remain when records of __transaction_state are lost, and would block `read_committed`
+// consumers forever.
+func (r *Router) AbortHangingTransactions(nowMs int64) {
+	maxIdleMs := r.meta.Config().TransactionMaxTimeoutMs() + hangingTxnGrace.Milliseconds()
+	began := time.Now()
+	for _, l := range r.logs.OpenLogs() {
+		if time.Since(began) > hangingTxnScanTimeout {
+			return
+		}
+		id := l.Identity()
+		tp := txn.Partition{Topic: id.Topic, Index: id.Partition}
+		known := tp // to the coordinators
+		if t := r.meta.Image().HiddenTopics[id.Topic]; t != nil && t.InTrash() {
+			known.Topic = t.Hidden.Name
+		} else if t != nil {
+			continue // a restore writes the markers itself
+		}
+		for _, producer := range l.Producers() {
+			overdue := producer.TxnStart >= 0 && nowMs-producer.LastTime >= maxIdleMs
+			// Age alone is no proof: a coordinator may have decided to commit and not have written the marker yet. The
+			// coordinators are queried last, because that is the expensive check.
+			if !overdue || !r.isLeaderOf(tp) || !r.IsOrphanTxn(producer.ID, known) {
+				continue
+			}
+			result := make(chan []int16, 1)
+			// The marker carries the epochs that the log has recorded for the producer, so that the log does not reject
+			// it as fenced.
+			r.WriteMarkers(coordinator.Markers{
+				Producer:         txn.Producer{ID: producer.ID, Epoch: producer.Epoch},
+				CoordinatorEpoch: max(0, producer.Coordinator), Partitions: []txn.Partition{tp},
+			}, func(codes []int16) { result <- codes })
+			if code := (<-result)[0]; code != 0 {
+				r.Logger.Warn("cannot abort a hanging transaction; the next scan will try again",
+					"partition", l.Name(), "producer_id", producer.ID, "error", kerr.ErrorForCode(code))
+				continue
+			}
+			r.incidents.Report(partition.Incident{Class: "transaction-hung", Partition: l.Name(), Message: fmt.Sprintf(
+				"aborted the transaction of producer %d that began at offset %d of %s, because no coordinator has a "+
+					"record of it; records of %s must have been lost",
+				producer.ID, producer.TxnStart, l.Name(), metadata.TransactionTopic)})
+		}
+	}
+}
+
+// isLeaderOf reports whether this node leads a partition.
+func (r *Router) isLeaderOf(tp txn.Partition) bool {
+	p := storedPartition(r.meta.Image(), tp)
+	return p != nil && p.Leader == r.NodeID
+}
+
+// IsOrphanTxn reports whether every coordinator has confirmed that it has no transaction of a producer in a partition.
+// All of them must be queried, because a log does not record transactional IDs.
+func (r *Router) IsOrphanTxn(producerID int64, tp txn.Partition) bool {
+	byLeader := map[int32][]int32{} // the partitions of __transaction_state
+	if t := r.meta.Image().Topics[metadata.TransactionTopic]; t != nil {
+		for index := range t.Partitions {
+			leader := t.Partitions[index].Leader
+			byLeader[leader] = append(byLeader[leader], int32(index))
+		}
+	}
+	for node, statePartitions := range byLeader {
+		if !r.isUnknownAt(node, statePartitions, producerID, tp) {
+			return false
+		}
+	}
+	return true
+}
+
+// isUnknownAt reports whether a node confirms that the given partitions of __transaction_state, which it leads, have no
+// transaction of a producer in tp.
+func (r *Router) isUnknownAt(node int32, statePartitions []int32, producerID int64, tp txn.Partition) bool {
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
+	defer cancel()
+	if node == r.NodeID {
+		return r.lookUpTxn(ctx, statePartitions, producerID, tp) == kerr.TransactionalIDNotFound.Code
+	}
+	// A partition of __transaction_state without a reachable leader may hold the transaction, so the result is
+	// negative.
+	if node < 0 || r.Network == nil {
+		return false
+	}
+	// The query is an EnlistRequest without a transactional ID. Its first topic has the partition in question, and its
+	// second the partitions of __transaction_state to search.
+	topics := append(EncodePartitions([]txn.Partition{tp}),
+		&peerpb.TopicPartitions{Topic: metadata.TransactionTopic, Partitions: statePartitions})
+	response, err := r.Network.Enlist(ctx, node,
+		&peerpb.EnlistRequest{ProducerId: producerID, Verify: true, Partitions: topics})
+	return err == nil && response.GetCode() == int32(kerr.TransactionalIDNotFound.Code)
+}
+
+// handleTxnLookup serves isUnknownAt of another node, and returns a Kafka error code.
+func (r *Router) handleTxnLookup(ctx context.Context, req *peerpb.EnlistRequest) int16 {
+	topics := req.GetPartitions()
+	if len(topics) != 2 || len(topics[0].GetPartitions()) != 1 || topics[1].GetTopic() != metadata.TransactionTopic {
+		return kerr.InvalidRequest.Code
+	}
+	tp := txn.Partition{Topic: topics[0].GetTopic(), Index: topics[0].GetPartitions()[0]}
+	return r.lookUpTxn(ctx, topics[1].GetPartitions(), req.GetProducerId(), tp)
+}
+
+// lookUpTxn searches this node's coordinator for a transaction of a producer in tp. It returns 0 if there is one,
+// TRANSACTIONAL_ID_NOT_FOUND if there is none, and any other code if that is unknown.
+func (r *Router) lookUpTxn(ctx context.Context, statePartitions []int32, producerID int64, tp txn.Partition) int16 {
+	result := make(chan int16, 1)
+	r.coordinators.transactions.HasTransaction(statePartitions, producerID, tp, func(found bool, code txn.Code) {
+		switch {
+		case found:
+			result <- 0
+		case code != txn.None:
+			result <- int16(code)
+		default:
+			result <- kerr.TransactionalIDNotFound.Code
+		}
+	})
+	select {
+	case code := <-result:
+		return code
+	case <-ctx.Done():
+		return kerr.RequestTimedOut.Code
+	}
+}

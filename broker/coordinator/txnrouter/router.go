@@ -1,0 +1,380 @@
+package txnrouter
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/cluster/membership"
+	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/cluster/serving"
+	"chronik.dev/chronik/broker/coordinator"
+	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/partition"
+)
+
+// txnCallTimeout limits a call to another node on behalf of a transaction.
+const txnCallTimeout = 5 * time.Second
+
+// Router connects transaction coordinators with partition leaders, on this node or another. A leader requests that
+// the coordinator add a partition to a transaction or verify it, and the coordinator requests that the leaders write
+// markers. Each call to another node runs in its own goroutine, which ends with the response or the timeout.
+type Router struct {
+	*node.Env
+	life         *node.Lifecycle
+	meta         *node.MetaClient
+	logs         *node.LogTable
+	leaders      *serving.LeaderLogs
+	registrar    *membership.Registrar
+	coordinators *Coordinators
+	incidents    *node.IncidentLog
+
+	producerIDs producerIDBlock
+	trashIndex  atomic.Pointer[trashIndex] // a cache
+}
+
+// New creates the router for the given coordinators.
+func New(p *node.Parts, coords *Coordinators) *Router {
+	return &Router{
+		Env:          p.Env,
+		life:         p.Life,
+		meta:         p.Meta,
+		logs:         p.Logs,
+		incidents:    p.Incidents,
+		leaders:      coords.leaders,
+		registrar:    coords.registrar,
+		coordinators: coords,
+	}
+}
+
+// producerIDBlockSize is how many producer IDs one Raft command reserves, as in Apache Kafka (KIP-730).
+const producerIDBlockSize = 1000
+
+// producerIDBlock is the unused rest of the reserved producer IDs. After a restart these IDs are never assigned.
+type producerIDBlock struct {
+	mu        sync.Mutex
+	next      int64
+	remaining int
+}
+
+// NextProducerID returns a producer ID that has never been assigned before.
+func (r *Router) NextProducerID(ctx context.Context) (int64, error) {
+	block := &r.producerIDs
+	// The lock is held across the proposal, so that concurrent callers wait for one new block instead of each reserving
+	// one.
+	block.mu.Lock()
+	defer block.mu.Unlock()
+	if block.remaining == 0 {
+		result, err := r.meta.CommitAndReconcile(ctx, &metapb.AllocateProducerIds{Count: producerIDBlockSize})
+		if err != nil {
+			return 0, node.AsError(err)
+		}
+		block.next, block.remaining = result.FirstProducerID, producerIDBlockSize
+	}
+	id := block.next
+	block.next++
+	block.remaining--
+	return id, nil
+}
+
+// OpenTransactions returns the number of open transactions that this node coordinates, and the age of the oldest in
+// seconds.
+func (r *Router) OpenTransactions() (count int, oldest float64) {
+	type summary struct {
+		count int
+		start int64
+	}
+	// The channel is buffered, so that a result that arrives after the timeout does not block the coordinator.
+	result := make(chan summary, 1)
+	r.coordinators.transactions.CountOpen(func(count int, start int64) { result <- summary{count, start} })
+	select {
+	case s := <-result:
+		if s.count > 0 {
+			oldest = max(0, time.Since(time.UnixMilli(s.start)).Seconds())
+		}
+		return s.count, oldest
+	case <-time.After(txnCallTimeout): // the coordinator is waiting for a stalled disk
+		return 0, 0
+	}
+}
+
+// hasOnlyReplica reports whether this node leads a partition that has no other replica, and no predecessor in the
+// trash.
+func (r *Router) hasOnlyReplica(tp txn.Partition) bool {
+	p := node.PartitionByName(r.meta.Image(), tp.Topic, tp.Index)
+	return p != nil && p.Leader == r.NodeID && len(p.Replicas) == 1 && len(r.trashedPartitions(tp)) == 0
+}
+
+// AddPartitionsToTxn has the coordinator of a transactional ID, on whichever node, add partitions that this node leads
+// to the transaction, or verify that they are in it. It calls done once, with a Kafka error code.
+func (r *Router) AddPartitionsToTxn(req coordinator.AddPartitionsRequest, done func(txn.Code)) {
+	_, leader := r.meta.FindCoordinator(metadata.TransactionTopic, req.ID)
+	switch {
+	case leader == r.NodeID:
+		// If all partitions are only on this node, the WAL orders their records after the coordinator's.
+		req.Ordered = true
+		for _, p := range req.Partitions {
+			req.Ordered = req.Ordered && r.hasOnlyReplica(p)
+		}
+		r.coordinators.transactions.AddPartitions(req, done)
+	case leader < 0 || r.Network == nil:
+		done(txn.Code(kerr.CoordinatorNotAvailable.Code))
+	default:
+		go func() { done(r.addPartitionsRemotely(leader, req)) }()
+	}
+}
+
+// addPartitionsRemotely sends the request, as an Enlist RPC, to the coordinator on another node.
+func (r *Router) addPartitionsRemotely(node int32, req coordinator.AddPartitionsRequest) txn.Code {
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
+	defer cancel()
+	response, err := r.Network.Enlist(ctx, node, &peerpb.EnlistRequest{
+		TransactionalId: req.ID, ProducerId: req.Producer.ID, ProducerEpoch: int32(req.Epoch), Verify: req.VerifyOnly,
+		Partitions: EncodePartitions(req.Partitions),
+	})
+	if err != nil {
+		r.Logger.Warn("the transaction coordinator did not respond", "transactional_id", req.ID, "node", node, "error",
+			err)
+		return txn.Code(kerr.CoordinatorNotAvailable.Code)
+	}
+	return txn.Code(response.GetCode())
+}
+
+// HandleAddPartitions serves addPartitionsRemotely of another node, or its isUnknownAt if the request has no
+// transactional ID.
+func (r *Router) HandleAddPartitions(
+	ctx context.Context, req *peerpb.EnlistRequest,
+) (*peerpb.EnlistResponse, error) {
+	// The peer handler serves before recovery has created the coordinators.
+	if !r.life.IsReady() {
+		return &peerpb.EnlistResponse{Code: int32(kerr.CoordinatorNotAvailable.Code)}, nil
+	}
+	if req.GetTransactionalId() == "" {
+		return &peerpb.EnlistResponse{Code: int32(r.handleTxnLookup(ctx, req))}, nil
+	}
+	result := make(chan txn.Code, 1)
+	r.coordinators.transactions.AddPartitions(coordinator.AddPartitionsRequest{
+		ID:         req.GetTransactionalId(),
+		Producer:   txn.Producer{ID: req.GetProducerId(), Epoch: int16(req.GetProducerEpoch())},
+		VerifyOnly: req.GetVerify(), Partitions: decodePartitions(req.GetPartitions()),
+	}, func(code txn.Code) { result <- code })
+	select {
+	case code := <-result:
+		return &peerpb.EnlistResponse{Code: int32(code)}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// RouteMarkers has the leaders of a transaction's partitions write its markers. It calls done once, with the partitions
+// that still need a marker, and with whether a leader has seen a newer coordinator epoch.
+func (r *Router) RouteMarkers(m coordinator.Markers, done func(remaining []txn.Partition, fenced bool)) {
+	byLeader := map[int32][]txn.Partition{}
+	for _, tp := range m.Partitions {
+		leader := int32(-1)
+		if p := storedPartition(r.meta.Image(), tp); p != nil {
+			leader = p.Leader
+		}
+		byLeader[leader] = append(byLeader[leader], tp)
+	}
+	var mu sync.Mutex // guards remaining, fenced and pending
+	var remaining []txn.Partition
+	fenced, pending := false, len(byLeader)
+	for leader, partitions := range byLeader {
+		request := m
+		request.Partitions = partitions
+		finish := func(codes []int16) {
+			mu.Lock()
+			for i, code := range codes {
+				fenced = fenced || code == kerr.TransactionCoordinatorFenced.Code
+				// If a newer producer epoch has written to the partition, the marker was written before it.
+				if code != 0 && code != kerr.InvalidProducerEpoch.Code {
+					remaining = append(remaining, partitions[i])
+				}
+			}
+			pending--
+			last := pending == 0
+			mu.Unlock()
+			// Only the last result gets here, so no other goroutine still writes remaining or fenced, and done runs
+			// without the lock.
+			if last {
+				done(remaining, fenced)
+			}
+		}
+		switch {
+		case leader == r.NodeID:
+			r.WriteMarkers(request, finish)
+		case leader < 0:
+			go func() { finish(r.leaderlessCodes(request)) }()
+		default:
+			go func() { finish(r.writeMarkersRemote(leader, request)) }()
+		}
+	}
+}
+
+// leaderlessCodes returns the marker results of partitions without a known leader: success for a partition that was
+// deleted, once the trash has its marker, and LEADER_NOT_AVAILABLE for one that waits for a leader.
+func (r *Router) leaderlessCodes(m coordinator.Markers) []int16 {
+	ctx, cancel := context.WithTimeout(r.life.Draining(), txnCallTimeout)
+	defer cancel()
+	err := r.meta.SyncMetadata(ctx) // with stale metadata, a new partition would look like a deleted one
+	codes := make([]int16, len(m.Partitions))
+	for i, tp := range m.Partitions {
+		// A hidden name that no longer exists needs a retry, because the topic may have been undeleted. For the same
+		// reason the metadata must not change between the two lookups.
+		image, trashed := r.meta.Image(), r.trashedPartitions(tp)
+		if _, hidden := metadata.SplitHiddenName(tp.Topic); err != nil || hidden || image != r.meta.Image() ||
+			storedPartition(image, tp) != nil {
+			codes[i] = kerr.LeaderNotAvailable.Code
+		} else {
+			codes[i] = r.markTrash(m, trashed)
+		}
+	}
+	return codes
+}
+
+// writeMarkersRemote has another node write markers, and returns an error code for each partition.
+func (r *Router) writeMarkersRemote(node int32, m coordinator.Markers) []int16 {
+	ctx, cancel := context.WithTimeout(r.life.Draining(), 2*txnCallTimeout)
+	defer cancel()
+	codes := make([]int16, len(m.Partitions))
+	response, err := r.Network.Mark(ctx, node, &peerpb.MarkRequest{Marks: []*peerpb.Mark{{
+		ProducerId: m.Producer.ID, ProducerEpoch: int32(m.Epoch), CoordinatorEpoch: m.CoordinatorEpoch,
+		Commit:     m.Commit,
+		Partitions: EncodePartitions(m.Partitions), EpochBumped: m.EpochBumped, Attempt: m.Attempt,
+	}}})
+	// Without a usable response, it is unknown which markers were written. All partitions are reported as failed, and
+	// the coordinator sends their markers again.
+	if err != nil || len(response.GetCodes()) != len(codes) {
+		r.Logger.Debug("markers were not written", "node", node, "error", err)
+		for i := range codes {
+			codes[i] = kerr.LeaderNotAvailable.Code
+		}
+		return codes
+	}
+	for i, code := range response.GetCodes() {
+		codes[i] = int16(code)
+	}
+	return codes
+}
+
+// HandleWriteMarkers serves writeMarkersRemote of another node.
+func (r *Router) HandleWriteMarkers(ctx context.Context, req *peerpb.MarkRequest) (*peerpb.MarkResponse, error) {
+	var all []int32
+	for _, m := range req.GetMarks() {
+		result := make(chan []int16, 1)
+		r.WriteMarkers(coordinator.Markers{
+			Producer:         txn.Producer{ID: m.GetProducerId(), Epoch: int16(m.GetProducerEpoch())},
+			CoordinatorEpoch: m.GetCoordinatorEpoch(), Commit: m.GetCommit(),
+			Partitions: decodePartitions(m.GetPartitions()), EpochBumped: m.GetEpochBumped(), Attempt: m.GetAttempt(),
+		}, func(codes []int16) { result <- codes })
+		select {
+		case codes := <-result:
+			for _, code := range codes {
+				all = append(all, int32(code))
+			}
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return &peerpb.MarkResponse{Codes: all}, nil
+}
+
+// WriteMarkers writes the commit or abort marker of a transaction to partitions that this node leads. It calls done
+// once, with a Kafka error code for each partition, when the whole ISR of each has the marker.
+func (r *Router) WriteMarkers(m coordinator.Markers, done func(codes []int16)) {
+	marker := batch.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}
+	encoded := marker.Encode(time.Now().UnixMilli(), m.Producer.ID, m.Epoch)
+	codes := make([]int16, len(m.Partitions))
+	partitionDone := coordinator.Countdown(len(codes), func() { done(codes) })
+	origin := partition.MarkerOrigin{EpochBumped: m.EpochBumped, Attempt: m.Attempt}
+	for i, p := range m.Partitions {
+		// The callbacks may run concurrently. Each writes only its own element of codes.
+		r.appendMarker(p, m.Producer.ID, encoded, origin, func(a partition.Appended, err error) {
+			switch {
+			case err != nil:
+				codes[i] = node.AsError(err).Code
+			case p.Topic == metadata.OffsetsTopic:
+				// The marker also decides the offsets that the transaction has committed for groups.
+				r.coordinators.Groups().ApplyMarker(p.Index, m.Producer.ID, a.Base, m.Commit)
+			}
+			trashed := r.trashedPartitions(p)
+			if len(trashed) == 0 || (codes[i] != 0 && codes[i] != kerr.InvalidProducerEpoch.Code) {
+				partitionDone()
+				return
+			}
+			go func() {
+				codes[i] = cmp.Or(r.markTrash(m, trashed), codes[i])
+				partitionDone()
+			}()
+		})
+	}
+}
+
+// appendMarker appends a marker to one partition.
+func (r *Router) appendMarker(
+	p txn.Partition, producerID int64, marker []byte, origin partition.MarkerOrigin,
+	done func(partition.Appended, error),
+) {
+	l, err := r.leaders.LookupByName(p.Topic, p.Index)
+	if t := r.meta.Image().HiddenTopics[p.Topic]; t != nil && t.InTrash() {
+		needed := false
+		if l, err = r.leaders.Lookup(t, p.Index); err == nil {
+			needed, err = needsMarker(l, producerID)
+		}
+		if !needed {
+			done(partition.Appended{}, err)
+			return
+		}
+	}
+	if err == nil {
+		err = l.CheckEpochStarted()
+	}
+	if err == nil {
+		err = r.leaders.AdmitInternalWrite(l)
+	}
+	if err != nil {
+		done(partition.Appended{}, err)
+		return
+	}
+	if l.Replicated {
+		done = serving.WithReplicationTimeout(internalWriteTimeout, partition.Appended{}, done)
+	}
+	info := partition.AppendInfo{LeaderEpoch: l.Epoch, Internal: true, Marker: origin}
+	l.Append(marker, info, func(a partition.Appended, err error) {
+		r.registrar.ObserveAppend(err)
+		done(a, err)
+	})
+}
+
+// EncodePartitions groups consecutive partitions of the same topic. It keeps their order, which the error codes in the
+// response follow.
+func EncodePartitions(partitions []txn.Partition) []*peerpb.TopicPartitions {
+	var topics []*peerpb.TopicPartitions
+	for _, p := range partitions {
+		if n := len(topics); n == 0 || topics[n-1].GetTopic() != p.Topic {
+			topics = append(topics, &peerpb.TopicPartitions{Topic: p.Topic})
+		}
+		last := topics[len(topics)-1]
+		last.Partitions = append(last.Partitions, p.Index)
+	}
+	return topics
+}
+
+func decodePartitions(topics []*peerpb.TopicPartitions) []txn.Partition {
+	var partitions []txn.Partition
+	for _, t := range topics {
+		for _, index := range t.GetPartitions() {
+			partitions = append(partitions, txn.Partition{Topic: t.GetTopic(), Index: index})
+		}
+	}
+	return partitions
+}

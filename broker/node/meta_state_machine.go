@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"chronik.dev/chronik/broker/metadata"
+)
+
+// StateMachine is the metadata state that Raft applies commands and snapshots to. After each it wakes the reconciler
+// and the goroutines in AwaitIndex.
+type stateMachine struct {
+	*metadata.State
+	changed     chan struct{} // holds a value while the reconciler has work
+	applied     *sync.Cond
+	toReconcile *reconcileIndex
+
+	deletions *appliedDeletions
+}
+
+// reconcileIndex is the index of the last entry that has woken the reconciler. mu is held while an entry is applied, so
+// that the index is never older than an image that the caller of load has seen.
+type reconcileIndex struct {
+	mu    sync.Mutex
+	index uint64
+}
+
+func (r *reconcileIndex) load() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.index
+}
+
+func newStateMachine() stateMachine {
+	return stateMachine{
+		State: metadata.New(), changed: make(chan struct{}, 1), applied: sync.NewCond(&sync.Mutex{}),
+		toReconcile: &reconcileIndex{},
+		deletions:   &appliedDeletions{byTopic: map[[16]byte]*metadata.DeletedTopic{}},
+	}
+}
+
+func (m stateMachine) Apply(index uint64, data []byte) (result metadata.Result) {
+	m.toReconcile.mu.Lock()
+	defer m.toReconcile.mu.Unlock()
+	before := m.Image().Archive
+	m.deletions.observe(m.State, func() { result = m.State.Apply(index, data) })
+	// The archive commits a head every few seconds, and a round of the reconciler visits every partition.
+	if m.Image().Archive != before {
+		m.wakeWaiters()
+		return result
+	}
+	m.toReconcile.index = m.Image().Index
+	m.notify()
+	return result
+}
+
+func (m stateMachine) Restore(data []byte) (err error) {
+	defer m.notify()
+	m.toReconcile.mu.Lock()
+	defer m.toReconcile.mu.Unlock()
+	m.deletions.observe(m.State, func() { err = m.State.Restore(data) })
+	m.toReconcile.index = m.Image().Index
+	return err
+}
+
+// notify wakes the reconciler and the goroutines in AwaitIndex.
+func (m stateMachine) notify() {
+	m.wakeWaiters()
+	// One pending signal is enough, because each round uses the newest image. The send must not block Raft.
+	select {
+	case m.changed <- struct{}{}:
+	default:
+	}
+}
+
+// wakeWaiters wakes the goroutines in AwaitIndex.
+func (m stateMachine) wakeWaiters() {
+	// With the lock held, a waiter cannot miss the broadcast between its check and its Wait.
+	m.applied.L.Lock()
+	m.applied.Broadcast()
+	m.applied.L.Unlock()
+}
+
+// AwaitIndex waits until the Raft entry at index has been applied.
+func (m stateMachine) awaitIndex(ctx context.Context, index uint64) error {
+	// A condition variable cannot wait for a context, so the end of ctx wakes the waiters.
+	defer context.AfterFunc(ctx, m.notify)()
+	m.applied.L.Lock()
+	defer m.applied.L.Unlock()
+	for m.Image().Index < index {
+		if ctx.Err() != nil {
+			return fmt.Errorf("this node has applied the metadata up to index %d, not yet %d: %w",
+				m.Image().Index, index, ctx.Err())
+		}
+		m.applied.Wait()
+	}
+	return nil
+}

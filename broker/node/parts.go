@@ -1,0 +1,24 @@
+package node
+
+// Parts holds the parts of a node that all others build on.
+type Parts struct {
+	*Env
+	Life      *Lifecycle
+	Incidents *IncidentLog
+	Logs      *LogTable
+	Rounds    *ReconcileRounds
+	Meta      *MetaClient
+	Space     *DiskSpace
+	Storage   *Storage
+}
+
+// NewParts creates the shared parts and connects them. It starts nothing.
+func NewParts(env *Env) *Parts {
+	p := &Parts{Env: env, Life: newLifecycle(env), Incidents: newIncidentLog(env), Logs: newLogTable()}
+	p.Rounds = newReconcileRounds(p.Life)
+	p.Meta = newMetaClient(env, p.Life, p.Rounds)
+	p.Storage = &Storage{Env: env, life: p.Life, meta: p.Meta, rounds: p.Rounds, incidents: p.Incidents}
+	p.Space = newDiskSpace(env, p.Storage.unflushedBytes)
+	p.Storage.space = p.Space
+	return p
+}
