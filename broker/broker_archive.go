@@ -136,7 +136,7 @@ func (b *Broker) missingArchiveConditions() []condition.Condition {
 		return nil
 	}
 	return []condition.Condition{{
-		Kind: condition.ArchiveStopped, Level: condition.Warning, Node: b.env.NodeID, Count: 1,
+		Kind: condition.ArchiveStopped, Level: condition.Critical, Node: b.env.NodeID, Count: 1,
 		Text: fmt.Sprintf("no backup is written: the cluster has an archive, but node %d has no chronik.archive.url",
 			b.env.NodeID),
 		Next: "set chronik.archive.url on every node; to do without a backup, run: " +

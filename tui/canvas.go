@@ -7,6 +7,8 @@ import (
 	uni "unicode"
 
 	"github.com/charmbracelet/x/ansi"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // span is a run of text in one style. The text contains no control characters.
@@ -27,27 +29,18 @@ func styled(st style, format string, a ...any) span {
 	return span{sanitize(text), st}
 }
 
-// sanitize replaces characters that could move the cursor, change colors or hide text.
+// sanitize escapes the characters that could move the cursor, change colors or hide text. A span is one line of whole
+// cells, so it first replaces line breaks and tabs, and combining marks, whose width terminals disagree on.
 func sanitize(s string) string {
-	for _, r := range s {
-		if isUnsafeRune(r) {
-			return strings.Map(func(r rune) rune {
-				switch {
-				case r == '\n' || r == '\t':
-					return ' '
-				case isUnsafeRune(r):
-					return '?'
-				}
-				return r
-			}, s)
+	return advice.Escape(strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return ' '
+		case r > uni.MaxASCII && uni.IsMark(r):
+			return '?'
 		}
-	}
-	return s
-}
-
-func isUnsafeRune(r rune) bool {
-	return r < ' ' || (r >= 0x7f && (uni.Is(uni.C, r) || uni.Is(uni.Zl, r) || uni.Is(uni.Zp, r) || uni.Is(uni.M, r) ||
-		r == uni.ReplacementChar))
+		return r
+	}, s))
 }
 
 func (l line) width() (n int) {

@@ -61,7 +61,7 @@ func (s groupsScreen) Render(w, h int) []line {
 	}
 	var below []line
 	if at := s.groups.cursor - page.Offset; at >= 0 && at < len(page.Items) && h > 10 && !s.groups.noCursor {
-		if cause := drawCause(&page.Items[at], w); cause != nil {
+		if cause := s.drawCause(&page.Items[at], w); cause != nil {
 			below = firstLines(append([]line{nil}, cause...), h/3)
 		}
 	}
@@ -137,11 +137,12 @@ func lagStatus(g *admin.GroupRow) span {
 }
 
 // drawCause explains the cause of a group's lag, if it is known. g may be nil.
-func drawCause(g *admin.GroupRow, w int) []line {
+func (v view) drawCause(g *admin.GroupRow, w int) []line {
 	if g == nil || g.Cause == nil || g.Cause.Kind == lag.Unknown {
 		return nil
 	}
-	return drawDiagnostic(admin.Diagnostic{Level: admin.LevelWarning, Text: g.Cause.Text, Next: g.Cause.Next}, w)
+	next := v.selection.scope(v.node()).Complete(g.Cause.Next)
+	return drawDiagnostic(admin.Diagnostic{Level: admin.LevelWarning, Text: g.Cause.Text, Next: next}, w)
 }
 
 func (s groupsScreen) drawGroup(w, h int) []line {
@@ -200,5 +201,5 @@ func (s groupsScreen) drawGroupSummary(g *admin.Group, w, h int) []line {
 		details := styled(dim, " %s%s%s%s%s", m.Host, dot, pluralize(len(m.Partitions), "partition"), dot, m.ID)
 		out = append(out, labeledLine("member", labelWidth, styled(plain, "%s", m.Client), details).clip(w, ellipsis))
 	}
-	return append(append(out, drawCause(g.Summary, w)...), nil)
+	return append(append(out, s.drawCause(g.Summary, w)...), nil)
 }

@@ -13,7 +13,6 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"chronik.dev/chronik/broker/admin"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/tui/live"
 )
 
@@ -75,9 +74,11 @@ type Model struct {
 func NewModel(ctx context.Context, o Options) (*Model, error) {
 	firstAddress, _, _ := strings.Cut(o.Address, ",")
 	m := &Model{
-		view:       view{history: &live.History{}, theme: o.Theme, zone: time.Local, address: firstAddress},
+		view: view{
+			history: &live.History{}, theme: o.Theme, zone: time.Local, address: firstAddress, selection: o.Selection,
+		},
 		ctx:        ctx,
-		source:     o.Source,
+		source:     bindingSource{o.Source, o.Selection},
 		clipboard:  io.Discard,
 		secure:     strings.HasPrefix(o.Address, "https://"),
 		apis:       newAPIList(),
@@ -179,54 +180,6 @@ func (m *Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		return m, m.handleKeys(msg)
 	}
 	return m, nil
-}
-
-// equivalentCommand returns a shell command that shows the same data as the current screen.
-func (m *Model) equivalentCommand() string {
-	at := strings.TrimPrefix(m.address, "https://")
-	curl, top := "curl -s "+advice.Quote("http://"+at), "chronik top --once --admin "+advice.Quote(at)
-	if m.secure { // curl would need the CA and the token
-		top = "chronik top --once --admin " + advice.Quote("https://"+at) + " --screen " +
-			screenNames[m.screen].key
-	}
-	bootstrap, dir := "", "DIR"
-	if n := m.node(); n != nil {
-		bootstrap = " --bootstrap " +
-			advice.Quote(strings.Fields(n.Kafka + " 127.0.0.1:9092")[0])
-		dir = n.Directory
-	}
-	switch m.screen {
-	case nodeID:
-		if !m.secure {
-			return curl + "/metrics"
-		}
-	case topicsID:
-		if m.topic != "" {
-			return "chronik topic describe " + advice.Quote(m.topic) + bootstrap
-		}
-		return "chronik topic list" + bootstrap
-	case groupsID:
-		if m.group != "" {
-			return "chronik group describe " + advice.Quote(m.group) + bootstrap
-		}
-		return "chronik group list" + bootstrap
-	case raftID:
-		return "chronik raft dump --live " + advice.Quote(dir)
-	case recoveryID:
-		if i := m.openIncident(); i != nil && i.Next != "" {
-			return advice.Escape(i.Next)
-		}
-		return "chronik doctor --live " + advice.Quote(dir)
-	case eventsID:
-		if !m.secure {
-			return curl + "/admin/v1/events"
-		}
-	case clientsID:
-		if !m.secure {
-			return top + " --screen clients"
-		}
-	}
-	return top
 }
 
 // copyToClipboard sends text to the terminal's clipboard with OSC 52, through tmux if necessary.

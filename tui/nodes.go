@@ -43,7 +43,8 @@ func (o overview) nodeCells(n *live.NodeStatus) []span {
 	if n.Address == o.address && n.Err == "" {
 		name = styled(strong, "%s *", name.text)
 	}
-	role, leads := styled(plain, "%s", n.Role), styled(plain, "%s", formatCount(n.LeaderCount))
+	role := styled(plain, "%s", roleName(n.Role))
+	leads := styled(plain, "%s", formatCount(n.LeaderCount))
 	inSync := styled(plain, "%s/%s", formatCount(n.InSync), formatCount(n.Replicas))
 	if n.InSync < n.Replicas {
 		inSync.style = warn
@@ -82,6 +83,14 @@ func nodeState(n *live.NodeStatus, isStale bool) span {
 		return styled(warn, "[!] up")
 	}
 	return styled(good, "[ok] up")
+}
+
+// roleName returns a role in the controller quorum as the dashboard shows it. The word "leader" is for partitions.
+func roleName(role string) string {
+	if role == admin.RoleLeader {
+		return "controller"
+	}
+	return role
 }
 
 func byteRate(f *float64) string {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/tui/live"
 )
 
@@ -37,10 +39,12 @@ func (o overview) drawDiagnostics(w, h int) []line {
 		if len(out)+len(lines) > h {
 			break
 		}
-		out, shown = append(out, lines...), shown+1
+		out = append(out, lines...)
+		shown++
 	}
 	if shown < len(all) {
-		out = append(out, line{styled(dim, " and %d more; 'chronik top --once' prints all", len(all)-shown)})
+		out = append(out, line{styled(dim, " and %d more; %s prints all", len(all)-shown,
+			advice.Command("top").Switch("--once").Quoted())})
 	}
 	return out
 }
@@ -65,7 +69,7 @@ func (o overview) drawState() []line {
 			labeledLine("partitions", labelWidth, count(all.Partitions.Online, "online", strong), dot,
 				count(all.Partitions.Offline, "offline", bad), dot, styled(plain, "%s", topics)),
 			labeledLine("groups", labelWidth, groupSummary(all.Groups, nil)...),
-			labeledLine("raft", labelWidth, styled(strong, "%s", n.Raft.State), dot,
+			labeledLine("raft", labelWidth, styled(strong, "%s", roleName(n.Raft.State)), dot,
 				styled(plain, "term %s", formatCount(n.Raft.Term)), dot,
 				styled(plain, "commit %s", formatCount(n.Raft.Commit)), dot,
 				styled(plain, "applied %s", formatCount(n.Raft.Applied))),
@@ -202,7 +206,7 @@ func (o overview) drawCharts(title string, metrics []chartRow, w, height int) []
 	if c := o.cluster(); c != nil {
 		switch {
 		case len(c.Silent) > 0:
-			note = "without " + live.NameNodes(c.Silent)
+			note = "without " + condition.NameNodes(c.Silent)
 		case title == "LATENCY":
 			note = "worst p99, 10 minutes"
 		default:

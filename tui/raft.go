@@ -47,9 +47,9 @@ func (s raftScreen) Render(w, h int) []line {
 	})
 	group := []line{
 		sectionTitle("CONTROLLER QUORUM"),
-		labeledLine("role", wide, styled(strong, "%s", r.State)),
+		labeledLine("role", wide, styled(strong, "%s", roleName(r.State))),
 		labeledLine("member", wide, styled(plain, "%s (%s)", peer.FormatMember(r.Member), member(r.Member))),
-		labeledLine("leader", wide, styled(plain, "%s", member(r.Leader))),
+		labeledLine("controller", wide, styled(plain, "%s", member(r.Leader))),
 		labeledLine("configuration", wide, styled(plain, "%s", configuration)),
 		labeledLine("log", wide, styled(plain, "%s entries, from %s to %s",
 			formatCount(r.LastIndex-min(r.First, r.LastIndex+1)+1), formatCount(r.First), formatCount(r.LastIndex))),

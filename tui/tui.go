@@ -30,6 +30,8 @@ type Options struct {
 	Address string // admin endpoint, for the header and for copied commands
 	Theme   Theme
 	Screen  string // initial screen; empty for the first
+
+	Selection Selection
 }
 
 // framesPerSecond is the redraw rate. A key takes effect on screen within 50 ms.
@@ -57,7 +59,7 @@ func Once(ctx context.Context, o Options, w io.Writer, width int) (*live.Snapsho
 	if err != nil {
 		return nil, err
 	}
-	s := o.Source.Poll(ctx, m.oncePollRequest())
+	s := m.source.Poll(ctx, m.oncePollRequest())
 	if s.Err != "" {
 		return s, nil
 	}

@@ -7,15 +7,17 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/tui/live"
 )
 
 // view holds the data that every screen draws from.
 type view struct {
-	history *live.History
-	theme   Theme
-	zone    *time.Location
-	address string
+	selection Selection
+	history   *live.History
+	theme     Theme
+	zone      *time.Location
+	address   string
 }
 
 // node returns the newest node statistics, or nil if there are none yet.
@@ -58,7 +60,7 @@ func missingNote(nodes []int32) line {
 	if len(nodes) == 0 {
 		return nil
 	}
-	return line{styled(warn, "  (those of %s are unknown)", live.NameNodes(nodes))}
+	return line{styled(warn, "  (those of %s are unknown)", condition.NameNodes(nodes))}
 }
 
 // joinIDs lists node IDs.

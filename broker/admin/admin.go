@@ -127,6 +127,8 @@ type Server struct {
 	topicBaselines  baselines
 	clientBaselines baselines
 	groupHistory    groupHistory
+	lastSnapshot    atomic.Pointer[Snapshot]          // of the last sample
+	groupProgress   atomic.Pointer[[]condition.Group] // see noteGroupProgress
 	attachOnce      sync.Once
 	stopOnce        sync.Once
 	quit            chan struct{}
@@ -194,6 +196,7 @@ func (s *Server) sampleLoop() {
 		n := s.node()
 		snap := n.Snapshot()
 		s.history.addSample(now, &snap)
+		s.lastSnapshot.Store(&snap)
 		if now.Sub(lastBaseline) >= baselineInterval {
 			lastBaseline = now
 			s.recordBaselines(now, n)
@@ -214,7 +217,9 @@ func (s *Server) recordBaselines(now time.Time, src Source) {
 		counts[t.Name] = t.Traffic.counters()
 	}
 	s.topicBaselines.record(now, counts)
-	if groups, err := src.Groups(); err == nil {
+	groups, err := src.Groups()
+	s.noteGroupProgress(s.groupRows(groups))
+	if err == nil {
 		s.groupHistory.record(now, groups)
 	}
 }
@@ -288,14 +293,18 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	h := s.health()
-	ready, reasons, caveats := h.Live && h.Ready, h.Reasons, slices.Clone(h.Unserved)
+	ready := h.Live && h.Ready
+	reasons := h.Reasons
+	caveats := slices.Clone(h.Unserved)
 	if strict && len(h.Unserved) > 0 {
-		ready, reasons = false, slices.Concat(reasons, h.Unserved)
+		ready = false
+		reasons = slices.Concat(reasons, h.Unserved)
 	}
 	for _, c := range h.Conditions {
 		caveats = append(caveats, c.String())
 		if strict && c.Kind.BlocksRollingUpdate() {
-			ready, reasons = false, append(slices.Clip(reasons), c.String())
+			ready = false
+			reasons = append(slices.Clip(reasons), c.String())
 		}
 	}
 	writeHealth(w, ready, s.linesFor(r, reasons), s.linesFor(r, caveats))

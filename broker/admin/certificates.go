@@ -1,15 +1,10 @@
 package admin
 
 import (
-	"fmt"
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/internal/advice"
 )
-
-// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
-const expiryWarningPeriod = 30 * 24 * time.Hour
 
 // PeerListener is the name under which the listener for other nodes is reported.
 const PeerListener = "PEER"
@@ -39,33 +34,13 @@ type Certificate struct {
 	Inline bool `json:"inline,omitempty"`
 }
 
-// Condition returns a condition if the certificate has expired or expires within 30 days. Otherwise due is false.
+// Condition returns a condition if the certificate has expired or expires soon. Otherwise due is false.
 func (c *Certificate) Condition(now time.Time) (found condition.Condition, due bool) {
-	until := time.UnixMilli(c.NotAfter)
-	left := until.Sub(now)
-	prefix := fmt.Sprintf("the certificate of listener %s (%s)", c.Listener, advice.Escape(c.Subject))
-	at := until.UTC().Format("2006-01-02 15:04 UTC")
-	found = condition.Condition{Count: 1, Next: "replace the certificate file; no restart is needed"}
-	effect := "clients that verify it cannot connect"
-	if c.Inline {
-		found.Next = "replace ssl.keystore.certificate.chain and ssl.keystore.key in the settings, and restart the node"
+	facts := condition.Certificate{
+		Listener: c.Listener, Subject: c.Subject, NotAfter: time.UnixMilli(c.NotAfter), Inline: c.Inline,
+		ForPeers: c.Listener == PeerListener,
 	}
-	if c.Listener == PeerListener {
-		found.Next = "replace the files of chronik.peer.tls.cert and .key, and of .ca if the CA is what expires; no " +
-			"restart is needed"
-		effect = "nodes cannot reconnect to each other, and this node cannot restart"
-	}
-	switch {
-	case left <= 0:
-		found.Kind, found.Level = condition.CertificateExpired, condition.Critical
-		found.Text = fmt.Sprintf("%s expired at %s, so %s", prefix, at, effect)
-	case left < expiryWarningPeriod:
-		found.Kind, found.Level = condition.CertificateExpiring, condition.Warning
-		found.Text = fmt.Sprintf("%s expires in %s, at %s", prefix, formatDuration(left), at)
-	default:
-		return condition.Condition{}, false
-	}
-	return found, true
+	return facts.Problem(now)
 }
 
 // ExpiryWarning returns the result of Condition as a diagnostic whose text includes the next step.
@@ -74,8 +49,9 @@ func (c *Certificate) ExpiryWarning(now time.Time) (r Diagnostic, due bool) {
 	if !due {
 		return Diagnostic{}, false
 	}
-	found.Text, found.Next = found.Text+": "+found.Next, ""
-	return diagnosticOf(found), true
+	found.Text += ": " + found.Next
+	found.Next = ""
+	return DiagnosticOf(found), true
 }
 
 // certificates returns the certificates of the process's listeners.

@@ -3,8 +3,8 @@ package admin
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
+
+	"chronik.dev/chronik/broker/condition"
 )
 
 // Cluster is one node's view of the cluster.
@@ -21,10 +21,7 @@ type Cluster struct {
 }
 
 // PartitionNames counts partitions and names the first ten.
-type PartitionNames struct {
-	Count int      `json:"count"` // -1 if unknown
-	First []string `json:"first,omitempty"`
-}
+type PartitionNames = condition.PartitionNames
 
 // Roles in the controller quorum.
 const (
@@ -66,76 +63,6 @@ type Follower struct {
 	InSync     bool    `json:"in_sync"`
 	Lag        int64   `json:"lag_records"`
 	LagSeconds float64 `json:"behind_seconds"` // time since it was last caught up
-}
-
-// fencedNodes returns the IDs of the nodes that are down.
-func (c *Cluster) fencedNodes() []string {
-	var ids []string
-	for i := range c.Nodes {
-		if c.Nodes[i].Fenced {
-			ids = append(ids, strconv.Itoa(int(c.Nodes[i].ID)))
-		}
-	}
-	return ids
-}
-
-// diskFullNodes returns the IDs of the running nodes whose disk is full, separated by commas.
-func (c *Cluster) diskFullNodes() string {
-	var ids []string
-	for i := range c.Nodes {
-		if c.Nodes[i].DiskFull && !c.Nodes[i].Fenced {
-			ids = append(ids, strconv.Itoa(int(c.Nodes[i].ID)))
-		}
-	}
-	return strings.Join(ids, ", ")
-}
-
-const statusCommand = "chronik cluster status"
-
-// statusCommand returns the command that shows the state of the node's cluster.
-func (s *Snapshot) statusCommand() string {
-	return statusCommand + " --bootstrap " + strings.Fields(s.Kafka + " 127.0.0.1:9092")[0]
-}
-
-// diagnoseCluster adds the diagnostics that concern the cluster.
-func diagnoseCluster(o *Overview, report func(Level, string, string, ...any)) {
-	n := o.Node
-	c := n.Cluster
-	if c == nil || c.Stale { // the condition no_quorum says all that is known
-		return
-	}
-	status := n.statusCommand()
-	if n.Raft.Leader == 0 {
-		report(LevelCritical, status,
-			"The controller quorum has no leader: topics and partition leaders cannot change until a "+
-				"majority of the voters is running.")
-	}
-	reportPartitions := func(level Level, names PartitionNames, one, many string) {
-		switch names.Count {
-		case 0:
-		case 1:
-			report(level, status, "1 partition of the cluster %s: %s.", one, names.First[0])
-		default:
-			report(level, status, "%d partitions of the cluster %s: %s.", names.Count, many,
-				joinNames(names.First[:min(3, len(names.First))], names.Count))
-		}
-	}
-	reportPartitions(LevelCritical, c.Offline, "has no leader and is offline", "have no leader and are offline")
-	reportPartitions(LevelCritical, c.UnderMinISR, "is under min ISR and rejects acks=all writes",
-		"are under min ISR and reject acks=all writes")
-	switch down := c.fencedNodes(); len(down) { // list the cause before the under-replication that it causes
-	case 0:
-	case 1:
-		report(LevelWarning, status, "Node %s is down; the cluster continues without it.", down[0])
-	default:
-		report(LevelWarning, status, "Nodes %s are down.", strings.Join(down, ", "))
-	}
-	if full := c.diskFullNodes(); full != "" {
-		report(LevelWarning, "df -h",
-			"The disk of node %s is full: free up space; other nodes lead its partitions meanwhile.",
-			full)
-	}
-	reportPartitions(LevelWarning, c.UnderReplicated, "is under-replicated", "are under-replicated")
 }
 
 // healthyText returns the verdict for a cluster without problems.

@@ -17,12 +17,11 @@ func TestClusterRemarks(t *testing.T) {
 		"healthy": {Cluster{Nodes: []ClusterNode{up, up, up}}, 1, LevelOK, "Healthy: 3 nodes serve 6 partitions"},
 		"one is down": {
 			Cluster{Nodes: []ClusterNode{up, up, down}, UnderReplicated: PartitionNames{1, []string{"a-0"}}}, 1,
-			LevelWarning,
-			"Node 3 is down",
+			LevelCritical, "Node 3 is down",
 		},
 		"full": {
-			Cluster{Nodes: []ClusterNode{up, {ID: 2, DiskFull: true}, {ID: 4, DiskFull: true}}}, 1, LevelWarning,
-			"The disk of node 2, 4",
+			Cluster{Nodes: []ClusterNode{up, {ID: 2, DiskFull: true}, {ID: 4, DiskFull: true}}}, 1, LevelCritical,
+			"The disk of node 2 is full",
 		},
 		"under-replicated": {
 			Cluster{Nodes: []ClusterNode{up, up, up}, UnderReplicated: PartitionNames{2, []string{"a-0", "a-1"}}}, 1,
@@ -36,17 +35,17 @@ func TestClusterRemarks(t *testing.T) {
 			Cluster{Nodes: []ClusterNode{up}, Offline: PartitionNames{12, []string{"a-0", "a-1", "a-2", "a-3"}}}, 1,
 			LevelCritical, "a-0, a-1, a-2 and 9 more",
 		},
-		"no controller": {Cluster{Nodes: []ClusterNode{up}}, 0, LevelCritical, "The controller quorum has no leader"},
+		"no controller": {Cluster{Nodes: []ClusterNode{up}}, 0, LevelCritical, "There is no active controller"},
 	} {
 		o := &Overview{
-			State: Serving, Partitions: PartitionCount{Online: 2}, DiskFullIn: -1,
+			State: Serving, Health: Health{Live: true}, Partitions: PartitionCount{Online: 2}, DiskFullIn: -1,
 			Node: &Snapshot{Kafka: "h:9092", Cluster: &c.cluster, Raft: Raft{Leader: c.leader}},
 		}
-		got := diagnose(o, nil, nil, "")[0]
+		got := diagnose(o, nil)[0]
 		if got.Level != c.level || !strings.Contains(got.Text, c.want) {
 			t.Errorf("%s: %+v, want %s %q", name, got, c.level, c.want)
 		}
-		if got.Level != LevelOK && got.Next != "chronik cluster status --bootstrap h:9092" && name != "full" {
+		if got.Level != LevelOK && got.Next != "chronik cluster status" && name != "full" {
 			t.Errorf("%s: next is %q", name, got.Next)
 		}
 	}

@@ -1,51 +1,143 @@
 package admin
 
 import (
+	"slices"
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 )
 
-var descConditions = desc("conditions", "Problems of this node or its cluster, by kind: the number of affected "+
-	"partitions, addresses or certificates. While no_quorum is 1, the kinds that the node cannot know are absent.",
-	"kind")
+var (
+	descConditions = desc("conditions", "Problems that this node reports in /readyz, by kind: the number of affected "+
+		"partitions, addresses or certificates. While no_quorum is 1, the kinds that the node cannot know are absent.",
+		"kind")
+	descProblems = desc("problems", "All problems of this node and its cluster, as cluster status and top report them, "+
+		"by kind and level (bad or warn): the number of affected nodes, partitions or groups. Only the kinds that are "+
+		"present have a series.", "kind", "level")
+)
 
-// addConditions publishes one series for each kind that the node can assess.
+// addConditions publishes one series for each kind that the node reports and can assess.
 func (m metricSink) addConditions(h Health) {
 	if !h.Live {
 		return // a failed node assesses nothing
 	}
-	counts := map[condition.Kind]int{}
-	for _, c := range h.Conditions {
-		counts[c.Kind] += c.Count
-	}
-	for _, kind := range condition.Kinds {
-		if counts[condition.NoQuorum] == 0 || !kind.NeedsQuorum() {
+	counts := countByKind(h.Conditions)
+	for _, kind := range condition.Kinds() {
+		if kind.IsReported() && (counts[condition.NoQuorum] == 0 || !kind.NeedsQuorum()) {
 			m.gauge(descConditions, float64(counts[kind]), string(kind))
 		}
 	}
 }
 
-func diagnosticOf(c condition.Condition) Diagnostic {
-	return Diagnostic{Level: Level(c.Level), Kind: c.Kind, Text: capitalize(c.Text) + ".", Next: c.Next}
+// addProblems publishes one series for each kind of problem that is present.
+func (m metricSink) addProblems(problems []condition.Condition) {
+	for kind, count := range countByKind(problems) {
+		m.gauge(descProblems, float64(count), string(kind), string(kind.Level()))
+	}
 }
 
-// diagnoseConditions returns the diagnostics for the conditions and certificates of an overview. The certificates are
-// known before the broker is open, so they are not taken from its conditions.
-func diagnoseConditions(o *Overview) (all []Diagnostic) {
-	for _, c := range o.Health.Conditions {
-		if c.Kind == condition.CertificateExpired || c.Kind == condition.CertificateExpiring {
+func countByKind(all []condition.Condition) map[condition.Kind]int {
+	counts := map[condition.Kind]int{}
+	for _, c := range all {
+		counts[c.Kind] += c.Count
+	}
+	return counts
+}
+
+// assess applies the health rules to a node's view of its cluster. n is nil until the broker is open.
+func assess(h Health, n *Snapshot, parts []Partition, certificates []Certificate, now time.Time) []condition.Condition {
+	if n == nil {
+		// The certificates are known before the broker, which otherwise reports them.
+		var found []condition.Condition
+		for i := range certificates {
+			if c, due := certificates[i].Condition(now); due {
+				found = append(found, c)
+			}
+		}
+		return condition.Merge(found)
+	}
+	facts := clusterFacts(n, parts)
+	facts.Reported = slices.Concat(h.Conditions, condition.Lifecycle(n.NodeID, h.Live, h.Reasons, n.diagnoseStep()))
+	return condition.Assess(facts).Problems
+}
+
+// diagnoseStep returns the command that examines the node's data directory.
+func (s *Snapshot) diagnoseStep() advice.Step {
+	return advice.Command("doctor").Switch("--live").Arg(s.Directory)
+}
+
+// clusterFacts returns what a node knows about its cluster, except its conditions.
+func clusterFacts(n *Snapshot, parts []Partition) condition.Cluster {
+	self := condition.Node{
+		ID: n.NodeID, DiskFull: n.DiskFull, Blocked: n.Blocked, Diagnose: n.diagnoseStep(),
+		ClockPause: n.ClockPause, ClockNext: n.ClockNext,
+	}
+	// unserved holds the partitions that no other node can take over. The metadata may still name a leader for them.
+	unserved := n.BlockedLeaders
+	unserved.First = slices.Clip(unserved.First)
+	for i := range parts {
+		p := &parts[i]
+		if p.OfflineReason == "" {
 			continue
 		}
-		if c.Next == statusCommand && o.Node != nil {
-			c.Next = o.Node.statusCommand()
-		}
-		all = append(all, diagnosticOf(c))
-	}
-	for i := range o.Certificates {
-		if r, due := o.Certificates[i].ExpiryWarning(time.UnixMilli(o.Time)); due {
-			all = append(all, r)
+		self.Offline.Add(p.Topic, p.Partition)
+		if len(p.Replicas) < 2 {
+			unserved.Add(p.Topic, p.Partition)
 		}
 	}
-	return all
+	facts := condition.Cluster{Nodes: []condition.Node{self}, Offline: unserved}
+	c := n.Cluster
+	if c == nil {
+		return facts
+	}
+	facts.NoController = c.Stale || n.Raft.Leader == 0
+	facts.UnderMinISR = c.UnderMinISR
+	facts.UnderReplicated = c.UnderReplicated
+	if c.Offline.Count >= unserved.Count {
+		facts.Offline = c.Offline
+	}
+	for i := range c.Nodes {
+		if other := &c.Nodes[i]; other.ID == n.NodeID {
+			facts.Nodes[0].Down = other.Fenced
+		} else {
+			isFull := other.DiskFull && !other.Fenced && !c.Stale
+			facts.Nodes = append(facts.Nodes, condition.Node{ID: other.ID, Down: other.Fenced, DiskFull: isFull})
+		}
+	}
+	return facts
+}
+
+// SampledLoad returns the node's load as of the last sample, except the free space of its disk. It neither waits nor
+// calls the Source, so the Source may call it for a health check.
+func (s *Server) SampledLoad() (l condition.Load) {
+	if last := s.lastSnapshot.Load(); last != nil {
+		l.WALBytes = last.WAL.LiveBytes
+		l.WALMaxBytes = last.WAL.MaxBytes
+		l.OldestTransaction = time.Duration(last.Transactions.Oldest * float64(time.Second))
+	}
+	if seconds := s.history.secondsToFull(); seconds > 0 {
+		l.Disk.FullIn = time.Duration(min(seconds, 1e9) * float64(time.Second))
+	}
+	if recent := s.history.samplesSince(time.Now().Add(-3 * SampleInterval).UnixMilli()); len(recent) > 0 {
+		l.Disk.SyncP99 = time.Duration(recent[len(recent)-1].SyncP99 * float64(time.Second))
+	}
+	if groups := s.groupProgress.Load(); groups != nil {
+		l.Groups = *groups
+	}
+	return l
+}
+
+// noteGroupProgress saves the progress of the groups for SampledLoad. Measuring it takes calls to other nodes, for
+// which a health check must not wait.
+func (s *Server) noteGroupProgress(rows []GroupRow) {
+	groups := make([]condition.Group, len(rows))
+	for i := range rows {
+		g := &rows[i]
+		groups[i] = condition.Group{
+			Name: g.Name, Members: g.Members, Lag: g.Lag, PastEnd: g.PastEnd,
+			FallsBehind: g.Trend == FallingBehind, Stalled: g.Trend == Stalled,
+		}
+	}
+	s.groupProgress.Store(&groups)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"chronik.dev/chronik/broker/condition"
 )
 
 // serving returns the overview of a healthy node after a change.
@@ -18,94 +20,56 @@ func serving(change func(*Overview)) *Overview {
 	return o
 }
 
+// starting returns the overview of a node whose broker is not open yet, after a change.
+func starting(change func(*Overview)) *Overview {
+	o := &Overview{State: Recovering, Health: Health{Live: true}, Startup: &StartupProgress{Stage: "raft"}}
+	change(o)
+	return o
+}
+
 var verdictCases = []struct {
-	name   string
-	o      *Overview
-	groups []GroupRow
-	newest *Sample
-	level  Level
-	want   string
+	name  string
+	o     *Overview
+	level Level
+	want  string
 }{
-	{"healthy", serving(func(*Overview) {}), nil, nil, LevelOK, "3 partitions serve"},
-	{"empty", serving(func(o *Overview) { o.Partitions.Online = 0 }), nil, nil, LevelOK, "no topics yet"},
-	{
-		"stopped", serving(func(o *Overview) { o.Partitions = PartitionCount{1, 2, []string{"a-0"}} }), nil,
-		&Sample{SyncP99: 1}, LevelCritical, "2 of 3 partitions are offline because of damage: a-0 and 1 more.",
-	},
+	{"healthy", serving(func(*Overview) {}), LevelOK, "3 partitions serve"},
+	{"empty", serving(func(o *Overview) { o.Partitions.Online = 0 }), LevelOK, "no topics yet"},
 	{
 		"failed", serving(func(o *Overview) {
 			o.State, o.Health = Failed, Health{Reasons: []string{"the disk died"}}
-		}), nil, nil, LevelCritical, "The node has failed: the disk died.",
+		}), LevelCritical, "The node has failed: the disk died.",
 	},
 	{
 		"waiting", serving(func(o *Overview) {
 			o.State, o.Health.Reasons = Waiting, []string{"the node is starting"}
-		}), nil, nil, LevelWarning, "The node is starting.",
+		}), LevelWarning, "The node is starting.",
 	},
 	{
-		"full soon", serving(func(o *Overview) { o.DiskFullIn = 1800 }), nil, nil, LevelCritical,
-		"full in about 30 min at",
+		"full", serving(func(o *Overview) { o.Node.DiskFull = true }), LevelCritical,
+		"rejects produce requests",
 	},
 	{
-		"full tomorrow", serving(func(o *Overview) { o.DiskFullIn = 7200 }), nil, nil, LevelWarning,
-		"full in about 2 h 0 min at",
-	},
-	{"full never", serving(func(o *Overview) { o.DiskFullIn = 1e12 }), nil, nil, LevelOK, "Healthy"},
-	{
-		"full", serving(func(o *Overview) { o.Node.DiskFull = true }), nil, nil, LevelCritical,
-		"produce requests are rejected",
-	},
-	{"almost full", serving(func(o *Overview) { o.Node.DiskFree = 1 }), nil, nil, LevelCritical, "1.0 % free"},
-	{
-		"journal", serving(func(o *Overview) { o.Node.WAL = WAL{LiveBytes: 95, MaxBytes: 100} }), nil, nil,
-		LevelWarning, "95 % of its size limit",
-	},
-	{"slow disk", serving(func(*Overview) {}), nil, &Sample{SyncP99: 0.25}, LevelWarning, "latency is 250 ms"},
-	{
-		"long transaction", serving(func(o *Overview) {
-			o.Node.Transactions = Transactions{Open: 1, Oldest: 1800}
-		}), nil, nil, LevelWarning, "open for 30 min, and",
-	},
-	{
-		"short transaction", serving(func(o *Overview) { o.Node.Transactions = Transactions{Open: 1, Oldest: 2} }),
-		nil, nil, LevelOK, "Healthy",
-	},
-	{
-		"behind", serving(func(*Overview) {}), []GroupRow{{Name: "g", Lag: 5000, Trend: FallingBehind}}, nil,
-		LevelWarning,
-		"Group g falls behind: its lag is 5000 records.",
-	},
-	{
-		"past the end", serving(func(*Overview) {}), []GroupRow{{Name: "g", PastEnd: 2}}, nil, LevelWarning,
-		"past the end of 2 partitions",
-	},
-	{
-		"catches up", serving(func(*Overview) {}), []GroupRow{{Name: "g", Lag: 5000, Trend: KeepingUp}}, nil,
-		LevelOK,
+		"incident", serving(func(o *Overview) { o.Node.Incidents = map[string]int{"torn": 1} }), LevelOK,
 		"Healthy",
 	},
 	{
-		"incident", serving(func(o *Overview) { o.Node.Incidents = map[string]int{"torn": 1} }), nil, nil, LevelOK,
-		"Healthy",
-	},
-	{
-		"certificate", serving(func(o *Overview) {
+		"certificate", starting(func(o *Overview) {
 			o.Certificates = []Certificate{{"SSL", "CN=n", 29 * 86400_000, false}}
-		}), nil, nil, LevelWarning, "listener SSL (CN=n) expires in 29 days, at 1970-01-30",
+		}), LevelWarning, "listener SSL (CN=n) expires in 29 days, at 1970-01-30",
 	},
 	{
-		"old certificate", serving(func(o *Overview) {
+		"old certificate", starting(func(o *Overview) {
 			o.Time, o.Certificates = 5, []Certificate{{"PEER", "CN=n", 5, false}}
-		}), nil, nil, LevelCritical, "listener PEER (CN=n) expired at 1970-01-01",
+		}), LevelCritical, "listener PEER (CN=n) expired at 1970-01-01",
 	},
 	{
-		"new certificate", serving(func(o *Overview) {
+		"new certificate", starting(func(o *Overview) {
 			o.Certificates = []Certificate{{"SSL", "CN=n", 31 * 86400_000, false}}
-		}), nil, nil, LevelOK, "Healthy",
+		}), LevelInfo, "Starting",
 	},
 	{
 		"raft", &Overview{State: Recovering, Health: Health{Live: true}, Startup: &StartupProgress{Stage: "raft"}},
-		nil, nil,
 		LevelInfo, "Starting",
 	},
 	{
@@ -113,14 +77,14 @@ var verdictCases = []struct {
 			State: Recovering, Health: Health{Live: true}, Startup: &StartupProgress{
 				Stage: "survey", Percent: 20, ETASeconds: 7.2,
 			},
-		}, nil, nil, LevelInfo, "reading the WAL, 20 % done, about 8 s left.",
+		}, LevelInfo, "reading the WAL, 20 % done, about 8 s left.",
 	},
 }
 
 // TestVerdict checks that the first diagnostic is the most severe one, and that each is a sentence.
 func TestVerdict(t *testing.T) {
 	for _, c := range verdictCases {
-		got := diagnose(c.o, c.groups, c.newest, "next")
+		got := diagnose(c.o, nil)
 		if got[0].Level != c.level || !strings.Contains(got[0].Text, c.want) {
 			t.Errorf("%s: %+v, want %s %q", c.name, got, c.level, c.want)
 		}
@@ -129,6 +93,19 @@ func TestVerdict(t *testing.T) {
 				t.Errorf("%s: no sentence: %q", c.name, r.Text)
 			}
 		}
+	}
+}
+
+// TestDamageComesFirst checks that the cause of an offline partition is the verdict, with the command for this node.
+func TestDamageComesFirst(t *testing.T) {
+	o := serving(func(o *Overview) { o.Node.Directory = "my data" })
+	got := diagnose(o, []Partition{{Topic: "a", OfflineReason: "damaged"}, {Topic: "b"}})
+	want := Diagnostic{
+		LevelCritical, condition.ReplicaOffline, "1 replica is offline because of damage: a-0.",
+		"chronik doctor --live 'my data'",
+	}
+	if len(got) != 2 || got[0] != want || got[1].Kind != condition.PartitionsOffline {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -53,6 +53,10 @@ type Snapshot struct {
 	ClockPause string   `json:"clock_pause,omitempty"` // why time-based deletion is paused
 	ClockNext  string   `json:"clock_next,omitempty"`  // how the pause ends
 
+	// this node's replicas that wait for another node or an operator, and those of them that should lead
+	Blocked        PartitionNames `json:"blocked,omitzero"`
+	BlockedLeaders PartitionNames `json:"blocked_leaders,omitzero"`
+
 	Archive *archivereport.Report `json:"archive,omitempty"` // nil without chronik.archive.url
 
 	Incidents map[string]int `json:"incidents"` // incidents since startup, by class

@@ -60,7 +60,7 @@ func (t *Token) reloadLocked() error {
 	t.text, t.sum = string(text), sha256.Sum256([]byte(token))
 	if info, err := os.Stat(t.path); err == nil && info.Mode().Perm()&0o044 != 0 && runtime.GOOS != "windows" {
 		t.logger.Warn("the admin token file is readable by other users", "file", t.path, "next",
-			"chmod 600 "+advice.Quote(t.path))
+			advice.Program("chmod 600", t.path).String())
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package cleaner
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -203,13 +202,7 @@ func (m *Monitor) HangingTransactions() (all []condition.Condition) {
 
 func describeHangingTxn(l *partition.Log, producer partition.ProducerInfo) condition.Condition {
 	id := l.Identity()
-	return condition.Condition{
-		Kind: condition.TransactionHanging, Level: condition.Critical, Count: 1, Topics: []string{id.Topic},
-		Text: fmt.Sprintf("a hanging transaction blocks read_committed consumers of %s at offset %d: no coordinator "+
-			"knows this transaction of producer %d", l.Name(), producer.TxnStart, producer.ID),
-		Next: fmt.Sprintf("abort the hanging transaction: chronik txn abort --topic %s --partition %d "+
-			"--start-offset %d", id.Topic, id.Partition, producer.TxnStart),
-	}
+	return condition.HangingTransaction(id.Topic, id.Partition, producer.ID, producer.TxnStart)
 }
 
 // ScanRetention finds the logs whose retention is blocked, and logs those that are new.
@@ -257,11 +250,5 @@ func (m *Monitor) describeBlockedRetention(l *partition.Log) (c condition.Condit
 		return c, false
 	}
 	id := l.Identity()
-	return condition.Condition{
-		Kind: condition.RetentionBlocked, Level: condition.Warning, Count: 1, Topics: []string{id.Topic},
-		Text: fmt.Sprintf("retention.ms deletes nothing from %s, because its oldest segment has timestamps in the "+
-			"future, up to %s", l.Name(), time.UnixMilli(block.Timestamp).UTC().Format("2006-01-02 15:04 UTC")),
-		Next: fmt.Sprintf("correct the producer's clock; once no consumer needs the records before offset %d, delete "+
-			"them: chronik topic delete-records %s --partition %d --before %[1]d", block.End, id.Topic, id.Partition),
-	}, true
+	return condition.BlockedRetention(id.Topic, id.Partition, time.UnixMilli(block.Timestamp), block.End), true
 }

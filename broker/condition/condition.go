@@ -1,65 +1,28 @@
-// Package condition defines the problems that a node reports about itself and its cluster, and the rules that a node
-// and the command line share to judge partitions and addresses.
+// Package condition holds the health rules: pure functions from facts about a cluster to its problems.
 //
-// A node computes its conditions in one place, Broker.Conditions. /readyz, the metric chronik_conditions, the
-// diagnostics of the admin overview and the DescribeLogDirs response that `cluster status` and `topic list` read all
-// publish that list.
+// Each problem has a Kind, and the table in kinds.go gives each kind its one Level, its effect on the verdict, and its
+// effect on a rolling update. Every tool takes these from here, so the tools differ only in the facts that they can
+// gather.
+//
+// The rules apply in two steps. A node applies those whose facts only it has, such as Load.Problems, and reports the
+// results as its conditions: in /readyz, in the metric chronik_conditions and in its DescribeLogDirs response. Assess
+// then combines such reports with the state of the nodes and partitions. The admin endpoint calls it with one node's
+// view, for `top` and the metric chronik_problems. `cluster status` and `doctor` call it with what a client can see.
 package condition
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"chronik.dev/chronik/internal/advice"
 )
-
-// Kind identifies a class of conditions. The values are metric labels and JSON values, so they never change.
-type Kind string
-
-// The kinds. Each comment says what Condition.Count counts.
-const (
-	NoQuorum            Kind = "no_quorum"            // always 1
-	NodeDiverged        Kind = "node_diverged"        // nodes with committed metadata that the cluster lacks
-	NodeStopped         Kind = "node_stopped"         // nodes that have stopped themselves for another reason
-	AddressDuplicate    Kind = "address_duplicate"    // addresses that several running nodes advertise
-	CertificateExpired  Kind = "certificate_expired"  // listeners of the node
-	CoordinatorFailed   Kind = "coordinator_failed"   // partitions of internal topics that the node leads
-	BatchCorrupt        Kind = "batch_corrupt"        // unreplicated partitions of the node
-	TransactionHanging  Kind = "transaction_hanging"  // partitions that the node leads
-	NotInSync           Kind = "not_in_sync"          // replicas of the node outside the ISR
-	AddressUnreachable  Kind = "address_unreachable"  // advertised addresses of the node
-	ReassignmentStalled Kind = "reassignment_stalled" // partitions of the cluster
-	ArchiveStopped      Kind = "archive_stopped"      // always 1
-	ArchiveFailing      Kind = "archive_failing"      // always 1
-	ArchiveDamaged      Kind = "archive_damaged"      // objects of the archive
-	RetentionBlocked    Kind = "retention_blocked"    // partitions that the node leads
-	CertificateExpiring Kind = "certificate_expiring" // listeners of the node
-)
-
-// Kinds lists all kinds, most severe first.
-var Kinds = []Kind{
-	NoQuorum, NodeDiverged, NodeStopped, AddressDuplicate, CertificateExpired, CoordinatorFailed, BatchCorrupt,
-	TransactionHanging, NotInSync, AddressUnreachable, ReassignmentStalled, ArchiveStopped, ArchiveFailing,
-	ArchiveDamaged, RetentionBlocked, CertificateExpiring,
-}
-
-// NeedsQuorum reports whether a node needs current metadata to detect conditions of this kind. While it reports
-// NoQuorum, it is unknown whether such a condition exists.
-func (k Kind) NeedsQuorum() bool {
-	return k == AddressDuplicate || k == TransactionHanging || k == NotInSync || k == ReassignmentStalled
-}
-
-// BlocksRollingUpdate reports whether a rolling update must not proceed past a node with a condition of this kind.
-func (k Kind) BlocksRollingUpdate() bool {
-	return k == NoQuorum || k == NotInSync || k == AddressDuplicate || k == CertificateExpired
-}
-
-// ConcernsArchive reports whether conditions of this kind are about the continuous backup.
-func (k Kind) ConcernsArchive() bool {
-	return k == ArchiveStopped || k == ArchiveFailing || k == ArchiveDamaged
-}
 
 // ArchiveStatusCommand is the next step for a failing archive.
 const ArchiveStatusCommand = "chronik archive status"
+
+// statusStep is the next step for a problem that involves several nodes.
+var statusStep = advice.Command("cluster status")
 
 // Level is the severity of a condition.
 type Level string
@@ -69,6 +32,17 @@ const (
 	Critical Level = "bad"  // clients are affected, or will be at the next restart
 	Warning  Level = "warn" // needs attention today
 )
+
+// Compare orders Critical before any other level.
+func (l Level) Compare(other Level) int {
+	switch {
+	case (l == Critical) == (other == Critical):
+		return 0
+	case l == Critical:
+		return -1
+	}
+	return 1
+}
 
 // ClusterWide is the Node of a condition that concerns no single node. Every node reports such a condition.
 const ClusterWide = -1
@@ -101,12 +75,33 @@ func Has(all []Condition, kind Kind) bool {
 	return slices.ContainsFunc(all, func(c Condition) bool { return c.Kind == kind })
 }
 
-// Sort orders conditions by the severity of their kind, and then by text and node. Kinds that only a later version
-// knows come first.
+// New returns a condition with the level of its kind. The last arguments are those of fmt.Sprintf, for its text.
+func New(kind Kind, node int32, count int, next advice.Step, format string, args ...any) Condition {
+	return Condition{
+		Kind: kind, Level: kind.Level(), Node: node, Count: count, Text: fmt.Sprintf(format, args...),
+		Next: next.String(),
+	}
+}
+
+// Sort orders conditions by their level and kind, and then by text and node.
 func Sort(all []Condition) {
 	slices.SortFunc(all, func(a, b Condition) int {
-		return cmp.Or(cmp.Compare(slices.Index(Kinds, a.Kind), slices.Index(Kinds, b.Kind)),
-			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Text, b.Text), cmp.Compare(a.Node, b.Node))
+		return cmp.Or(a.Level.Compare(b.Level), a.Kind.Compare(b.Kind), cmp.Compare(a.Text, b.Text),
+			cmp.Compare(a.Node, b.Node))
+	})
+}
+
+// Merge combines lists of conditions into one that is sorted and has no duplicates. Each condition gets the level of
+// its kind, because a node of another version may have given it a different one.
+func Merge(lists ...[]Condition) []Condition {
+	all := []Condition{}
+	for _, c := range slices.Concat(lists...) {
+		c.Level = cmp.Or(c.Kind.Level(), c.Level)
+		all = append(all, c)
+	}
+	Sort(all)
+	return slices.CompactFunc(all, func(a, b Condition) bool {
+		return a.Kind == b.Kind && a.Node == b.Node && a.Text == b.Text
 	})
 }
 

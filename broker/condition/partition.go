@@ -1,5 +1,10 @@
 package condition
 
+import (
+	"fmt"
+	"strings"
+)
+
 // Presence is how far a node can contribute to the partitions that it hosts.
 type Presence int
 
@@ -52,3 +57,39 @@ func (p *Partition) Health(presence func(node int32) Presence) PartitionHealth {
 	underReplicated := running < len(p.Replicas)
 	return PartitionHealth{UnderReplicated: underReplicated, UnderMinISR: underReplicated && writable < p.RequiredISR()}
 }
+
+// maxNamed is how many partitions a PartitionNames names.
+const maxNamed = 10
+
+// PartitionNames counts partitions and names the first ten.
+type PartitionNames struct {
+	Count int      `json:"count"` // -1 if unknown
+	First []string `json:"first,omitempty"`
+}
+
+// Add adds a partition.
+func (n *PartitionNames) Add(topic string, index int32) {
+	n.Count++
+	if n.Count <= maxNamed {
+		n.First = append(n.First, fmt.Sprintf("%s-%d", topic, index))
+	}
+}
+
+// String names the first three partitions, and counts the others.
+func (n PartitionNames) String() string {
+	shown := n.First[:min(3, len(n.First))]
+	if more := n.Count - len(shown); more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), more)
+	}
+	return strings.Join(shown, ", ")
+}
+
+// Obstacle is why a replica is blocked, as a node reports it. Package replica defines the values.
+type Obstacle string
+
+// AffectsClients reports whether the partition is fully or partly unavailable, rather than only under-replicated. That
+// is the case unless the replica is a follower.
+func (o Obstacle) AffectsClients() bool { return o != "diverged" && o != "failing" }
+
+// StopsPartition reports whether the partition serves no requests, although the metadata may name a leader.
+func (o Obstacle) StopsPartition() bool { return o.AffectsClients() && o != "corrupt-leader" }

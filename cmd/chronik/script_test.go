@@ -24,12 +24,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/cmd/chronik/serve"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/test/testenv"
 )
 
+// fixedDisk replaces the figures of the host's disk, which may be slow or nearly full. Half of the disk is free, or 2 %
+// if the data directory is named low-disk.
+func fixedDisk(measured condition.Disk) condition.Disk {
+	disk := condition.Disk{Path: measured.Path, Free: 50, Total: 100}
+	if filepath.Base(disk.Path) == "low-disk" {
+		disk.Free = 2
+	}
+	return disk
+}
+
 func TestMain(m *testing.M) {
+	serve.ReplaceDiskFigures = fixedDisk
 	testscript.Main(isolatedTests{m}, map[string]func(){
 		"chronik": func() { os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) },
 	})

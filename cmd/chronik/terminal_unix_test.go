@@ -167,8 +167,7 @@ func TestTopOnSilentTerminal(t *testing.T) {
 	skipLongTest(t)
 	_, _, admin := runningNode(t)
 	for _, c := range []struct{ address, want string }{
-		// The node also reports the host's disk if that is slow or filling up.
-		{admin, "Healthy and empty|The disk (is|will)"}, {"127.0.0.1:1", "connection refused"},
+		{admin, "Healthy and empty"}, {"127.0.0.1:1", "connection refused"},
 	} {
 		s := onSilentTerminal(t, "top", "--admin", c.address)
 		waitForText := func(text string) {

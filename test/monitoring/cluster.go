@@ -69,6 +69,8 @@ type cluster struct {
 	committed atomic.Int64   // records that the load's consumer group has committed
 	repeated  sync.WaitGroup // see repeat
 
+	agreements []*agreement // for the three clusters
+
 	transactional *kgo.Client // the producer of leaveTransactionOpen
 	starting      chan error  // the result of the restart of node 2
 }
@@ -103,6 +105,7 @@ func newCluster(ctx context.Context, bin, dir string) (*cluster, error) {
 	if err := addArchive(filepath.Join(dir, "cluster-archive"), c.Nodes...); err != nil {
 		return nil, err
 	}
+	c.agreements = []*agreement{{nodes: c.Nodes}, {nodes: []*node.Node{c.single}}, {nodes: []*node.Node{c.backedUp}}}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	return c, nil
 }

@@ -5,6 +5,7 @@
 //
 //   - no alert fires while the cluster is healthy and under load;
 //   - every alert fires in a staged incident, and did not fire before it;
+//   - in each incident, `cluster status`, `doctor`, `top` and the metrics report the same problems and levels;
 //   - every query of the dashboard returns data;
 //   - every scraped metric is in docs/metrics.md, with its type.
 //
@@ -171,11 +172,12 @@ func checkSilence(ctx context.Context, c *cluster, prom *prometheus, rules *rule
 	return fmt.Errorf("the healthy cluster is not silent under load: %v", firing)
 }
 
-// runStage causes the incidents of a stage, and waits until all of their alerts have fired.
+// runStage causes the incidents of a stage, and waits until all alerts and tools report them.
 func runStage(ctx context.Context, c *cluster, prom *prometheus, stage []incident) error {
 	var waiting, silent []string
 	for _, i := range stage {
-		if waiting = append(waiting, i.alerts...); i.cause != nil {
+		waiting = append(waiting, i.alerts...)
+		if i.cause != nil {
 			silent = append(silent, i.alerts...)
 		}
 	}
@@ -193,6 +195,17 @@ func runStage(ctx context.Context, c *cluster, prom *prometheus, stage []inciden
 			return fmt.Errorf("stage the incident of %v: %w", i.alerts, err)
 		}
 	}
+	if err := awaitAlerts(ctx, prom, slices.Clone(waiting)); err != nil {
+		return err
+	}
+	if c.starting != nil {
+		return nil // no node of the cluster serves requests, so the commands have no broker to ask
+	}
+	return c.checkAgreement(ctx, waiting)
+}
+
+// awaitAlerts waits until each of the alerts has fired with valid annotations.
+func awaitAlerts(ctx context.Context, prom *prometheus, waiting []string) error {
 	return waitFor(ctx, func() error {
 		firing, err := prom.firingAlerts(ctx)
 		if err != nil {

@@ -3,10 +3,13 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
+
+	"chronik.dev/chronik/broker/condition"
 )
 
 const root = "../../"
@@ -54,5 +57,32 @@ func TestQueriesUseExistingMetrics(t *testing.T) {
 				t.Errorf("%s uses %s, which is not in %s", file, name, referenceFile)
 			}
 		}
+	}
+}
+
+// TestAlertSeverities checks that an alert has the severity of the problem that it stands for.
+func TestAlertSeverities(t *testing.T) {
+	rules, err := readRules(root + rulesFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	severities := map[condition.Level]string{condition.Critical: "critical", condition.Warning: "warning"}
+	checked := 0
+	for _, r := range rules.all() {
+		kind, known := alertKinds[r.Alert]
+		if !known {
+			continue
+		}
+		checked++
+		if want := severities[kind.Level()]; r.Labels["severity"] != want {
+			t.Errorf("%s has the severity %s, but %s is %s", r.Alert, r.Labels["severity"], kind, want)
+		}
+		limit := fmt.Sprint("< ", condition.LowDiskShare)
+		if kind == condition.DiskLow && !strings.Contains(r.Expr, limit) {
+			t.Errorf("%s does not have the threshold %s", r.Alert, limit)
+		}
+	}
+	if checked != len(alertKinds) {
+		t.Errorf("%d of the %d alerts in alertKinds exist", checked, len(alertKinds))
 	}
 }

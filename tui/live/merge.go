@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Cluster holds what the nodes of a cluster report together.
@@ -66,7 +67,7 @@ func mergeCluster(s *Snapshot, req PollRequest, view *admin.Cluster, byNode map[
 		}
 	}
 	slices.SortStableFunc(shares, func(a, b *Snapshot) int { return viewRank(b.node()) - viewRank(a.node()) })
-	c.Diagnostics = mergeDiagnostics(s.Nodes, c.Silent, byNode)
+	c.Diagnostics = c.mergeDiagnostics(s.Nodes, byNode)
 	if !view.Stale {
 		// The others have replaced a node that is cut off from them as leader and as coordinator.
 		shares = slices.DeleteFunc(shares, func(r *Snapshot) bool { return viewRank(r.node()) < 2 })
@@ -140,19 +141,24 @@ func (c *Cluster) addGroupCount(r *Snapshot, req PollRequest) bool {
 }
 
 // mergeDiagnostics returns the diagnostics of all nodes, most severe first. One that only some nodes report names them.
-func mergeDiagnostics(nodes []NodeStatus, silent []int32, byNode map[int32]*Snapshot) []admin.Diagnostic {
+func (c *Cluster) mergeDiagnostics(nodes []NodeStatus, byNode map[int32]*Snapshot) []admin.Diagnostic {
 	var all []admin.Diagnostic
 	reporters := map[string][]int32{}
-	healthy, partitions := admin.Diagnostic{Level: admin.LevelOK, Text: "The nodes are responding."}, -1
+	healthy := admin.Diagnostic{Level: admin.LevelOK, Text: "The nodes are responding."}
+	partitions := -1
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
 		o := byNode[id].Overview
 		for _, d := range o.Diagnostics {
 			switch {
 			// A node without replicas would call the cluster empty.
 			case d.Level == admin.LevelOK && o.Partitions.Online > partitions:
-				healthy, partitions = d, o.Partitions.Online
+				healthy = d
+				partitions = o.Partitions.Online
 			case d.Level != admin.LevelOK:
-				if reporters[d.Text] = append(reporters[d.Text], id); len(reporters[d.Text]) == 1 {
+				// A node of another version may give a kind of problem a different level.
+				d.Level = cmp.Or(d.Kind.Level(), d.Level)
+				reporters[d.Text] = append(reporters[d.Text], id)
+				if len(reporters[d.Text]) == 1 {
 					all = append(all, d)
 				}
 			}
@@ -160,36 +166,25 @@ func mergeDiagnostics(nodes []NodeStatus, silent []int32, byNode map[int32]*Snap
 	}
 	for i, d := range all {
 		if ids := reporters[d.Text]; len(ids) < len(byNode) {
-			all[i].Text = "N" + NameNodes(ids)[1:] + ": " + d.Text
+			all[i].Text = "N" + condition.NameNodes(ids)[1:] + ": " + d.Text
 		}
 	}
-	if at := slices.IndexFunc(nodes, func(n NodeStatus) bool { return slices.Contains(silent, n.ID) }); at >= 0 {
-		all = append(all, admin.Diagnostic{
-			Level: admin.LevelWarning, Next: "chronik cluster status; check chronik.admin.listener of the node",
-			Text: fmt.Sprintf("The groups and the load of %s are unknown: no admin endpoint responds (%s).",
-				NameNodes(silent), nodes[at].Err),
-		})
+	if at := slices.IndexFunc(nodes, func(n NodeStatus) bool { return slices.Contains(c.Silent, n.ID) }); at >= 0 {
+		next := advice.Command("cluster status").Because("check chronik.admin.listener of the node, and the cluster")
+		unknown := condition.Unknown("the groups and the load of "+condition.NameNodes(c.Silent),
+			fmt.Sprintf("no admin endpoint responds (%s)", nodes[at].Err), next)
+		d := admin.DiagnosticOf(unknown)
+		if c.View.Stale {
+			// The lost quorum already says that the state of the cluster is unknown, so this is only a note.
+			d = admin.Diagnostic{Level: admin.LevelInfo, Text: d.Text}
+		}
+		all = append(all, d)
 	}
-	rank := []admin.Level{admin.LevelCritical, admin.LevelWarning, admin.LevelInfo}
-	slices.SortStableFunc(all, func(a, b admin.Diagnostic) int {
-		return slices.Index(rank, a.Level) - slices.Index(rank, b.Level)
-	})
+	admin.SortDiagnostics(all)
 	if len(all) == 0 || (all[0].Level == admin.LevelInfo && partitions >= 0) {
 		all = append([]admin.Diagnostic{healthy}, all...)
 	}
 	return all
-}
-
-// NameNodes returns a phrase such as "node 2" or "nodes 2, 3".
-func NameNodes(ids []int32) string {
-	names := make([]string, len(ids))
-	for i, id := range ids {
-		names[i] = strconv.Itoa(int(id))
-	}
-	if len(ids) == 1 {
-		return "node " + names[0]
-	}
-	return "nodes " + strings.Join(names, ", ")
 }
 
 // mergeTopics adds up the nodes' shares of each topic. If all nodes are too old for admin.ClusterScope, it returns the

@@ -96,7 +96,7 @@ func (a *Archiver) Conditions() (all []condition.Condition) {
 	s := a.Status()
 	add := func(kind condition.Kind, node int32, count int, text, next string) {
 		all = append(all, condition.Condition{
-			Kind: kind, Level: condition.Warning, Node: node, Count: count, Text: text, Next: next,
+			Kind: kind, Level: kind.Level(), Node: node, Count: count, Text: text, Next: next,
 		})
 	}
 	switch limit := 2 * a.Timing.Upload; {

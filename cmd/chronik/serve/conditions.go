@@ -2,7 +2,6 @@ package serve
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -15,15 +14,37 @@ import (
 	"chronik.dev/chronik/broker/kafka"
 )
 
-// conditions returns the conditions that the broker cannot detect, because the process owns the listeners.
+// conditions returns the conditions that the broker cannot detect, because the process owns the listeners and the
+// history of samples.
 func (s *server) conditions() []condition.Condition {
-	all := s.addresses.conditions()
+	all := slices.Concat(s.addresses.conditions(), s.load().Problems(s.broker.NodeID()),
+		condition.Unjoined(s.formation.unjoined(s.broker.Image())))
 	for _, certificate := range s.process.Certificates() {
 		if c, due := certificate.Condition(time.Now()); due {
 			all = append(all, c)
 		}
 	}
 	return all
+}
+
+// ReplaceDiskFigures changes the figures of the disk that the health rules see, if it is set. Tests set it, so that
+// their results do not depend on the size and the speed of the host's disk.
+var ReplaceDiskFigures func(measured condition.Disk) condition.Disk
+
+// load gathers the figures for the rules about load. Without an admin endpoint the node takes no samples, so only the
+// free space is known.
+func (s *server) load() (l condition.Load) {
+	if s.admin != nil {
+		l = s.admin.SampledLoad()
+	}
+	dir := s.broker.LogDir()
+	l.Disk.Path = s.cfg.DataDir()
+	l.Disk.Free = dir.Usable
+	l.Disk.Total = dir.Total
+	if ReplaceDiskFigures != nil {
+		l.Disk = ReplaceDiskFigures(l.Disk)
+	}
+	return l
 }
 
 // checkAdvertised starts the check of the advertised addresses. It ends with ctx, or when the server closes.
@@ -74,8 +95,9 @@ func (a *addressCheck) start(
 				if ctx.Err() != nil {
 					return
 				}
-				found := describeUnreachable(listener, address, err)
-				if a.record(listener, &found); attempt == 0 {
+				found := condition.UnreachableAddress(listener, address, err)
+				a.record(listener, &found)
+				if attempt == 0 {
 					log.Warn(found.Text, "next", found.Next)
 				}
 				select {
@@ -103,7 +125,8 @@ func (a *addressCheck) record(listener string, found *condition.Condition) {
 	if a.failed == nil {
 		a.failed = map[string]condition.Condition{}
 	}
-	if delete(a.failed, listener); found != nil {
+	delete(a.failed, listener)
+	if found != nil {
 		a.failed[listener] = *found
 	}
 }
@@ -112,14 +135,4 @@ func (a *addressCheck) conditions() []condition.Condition {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Collect(maps.Values(a.failed))
-}
-
-func describeUnreachable(listener, address string, cause error) condition.Condition {
-	return condition.Condition{
-		Kind: condition.AddressUnreachable, Level: condition.Warning, Count: 1, Address: address,
-		Text: fmt.Sprintf("the advertised address of listener %s is unreachable from the node itself, and no client "+
-			"has used it yet: %v", listener, cause),
-		Next: fmt.Sprintf("check advertised.listeners, unless %s is meant to be reachable only from the clients' "+
-			"network", address),
-	}
 }

@@ -52,6 +52,7 @@ type server struct {
 	audit       *audit.Log // nil if the audit log is disabled
 	kafka       *kafka.Server
 	addresses   addressCheck
+	formation   formation
 	failures    chan error // receives the result of each accept loop
 	acceptLoops int        // accept loops whose result has not been received yet
 }
@@ -115,6 +116,9 @@ func runNode(a *output.App, cfg *config.Config, restore *restorer.Options) (err 
 		return s.unlessInterrupted(ctx, err)
 	}
 	s.logIfNewNode(empty)
+	if empty || s.broker.Raft().Bootstrapped {
+		s.watchFormation(ctx)
+	}
 	if what, next := vfs.FileSystemWarning(cfg.DataDir()); what != "" {
 		s.log.Warn(what, "directory", cfg.DataDir(), "next", next)
 	}

@@ -148,8 +148,8 @@ func explainRestore(err error) error {
 		errors.Is(err, restorer.ErrStoreSettings):
 		return failure // these errors have their next step
 	case archive.IsDamage(err):
-		next = "to find the points that are intact, run: chronik archive verify --deep " +
-			advice.Quote(failure.URL)
+		next = advice.Command("archive verify").Switch("--deep").Arg(failure.URL).
+			Because("to find the points that are intact, run").String()
 		if failure.HasBegun {
 			next = "another point needs empty data directories on all nodes; " + next
 		}

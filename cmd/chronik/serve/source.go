@@ -11,6 +11,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
@@ -125,7 +126,14 @@ func (s *adminSource) Snapshot() admin.Snapshot {
 		Incidents:  st.Incidents,
 	}
 	clock := b.Clock()
-	snap.ClockPause, snap.ClockNext = clock.Paused, clock.Next
+	snap.ClockPause = clock.Paused
+	snap.ClockNext = clock.Next
+	for _, r := range b.BlockedReplicas() {
+		snap.Blocked.Add(r.Topic, r.Partition)
+		if condition.Obstacle(r.Obstacle).StopsPartition() {
+			snap.BlockedLeaders.Add(r.Topic, r.Partition)
+		}
+	}
 	snap.Transactions.Open, snap.Transactions.Oldest = b.OpenTransactions()
 	snap.Events = admin.EventCounts(b.EventCounts())
 	s.addKafkaStats(&snap)

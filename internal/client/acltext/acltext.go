@@ -272,10 +272,10 @@ func (s *Selection) Matches(b acl.Binding, exactly bool) bool {
 }
 
 // AllowCommand returns the command that grants a denied operation. user is empty if it is unknown.
-func AllowCommand(user string, o acl.Operation, r Resource) string {
+func AllowCommand(user string, o acl.Operation, r Resource) advice.Step {
 	principal := "PRINCIPAL"
 	if user != "" {
-		principal = advice.Quote(FormatPrincipal(ParsePrincipal(user)))
+		principal = FormatPrincipal(ParsePrincipal(user))
 	}
-	return fmt.Sprintf("chronik acl allow %s %s %s", principal, formatOperation(o), advice.Quote(r.String()))
+	return advice.Command("acl allow", principal, formatOperation(o), r.String())
 }

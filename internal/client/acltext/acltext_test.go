@@ -130,7 +130,7 @@ func TestMatches(t *testing.T) {
 		}
 	}
 	if got := AllowCommand("it's", acl.DescribeConfigs,
-		Resource{acl.Topic, acl.Literal, "orders"}); got !=
+		Resource{acl.Topic, acl.Literal, "orders"}).String(); got !=
 		`chronik acl allow 'it'\''s' describe-configs topic:orders` {
 		t.Error(got)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
@@ -22,6 +23,8 @@ type Outlook struct {
 	Remains operation.DeletionPreview
 	// Err is why a node has not responded. Less may remain then.
 	Err error
+
+	scope advice.Scope
 }
 
 // Preview asks the nodes what remains after a deletion. Every live node is asked, because each knows only its own disk,
@@ -40,7 +43,9 @@ func preview(s *session.Session, d operation.Deletion) Outlook {
 	brokers, err := s.Admin.ListBrokers(s.Ctx)
 	previews, errs := session.OperateOnEach[operation.DeletionPreview](s, "preview the deletion", brokers.NodeIDs(),
 		operation.PreviewDeletion, d)
-	o := Outlook{Deletion: d, Remains: operation.DeletionPreview{}, Err: errors.Join(append(errs, err)...)}
+	o := Outlook{
+		Deletion: d, Remains: operation.DeletionPreview{}, Err: errors.Join(append(errs, err)...), scope: s.Advice,
+	}
 	for _, p := range previews {
 		for name, r := range p {
 			if other, ok := o.Remains[name]; ok {
@@ -152,7 +157,7 @@ func (o Outlook) archiveClause(topic string) string {
 			archived.Lacks, window)
 	}
 	if archived.Doubt != "" {
-		clause += ", but " + archived.Doubt + " (see 'chronik archive status')"
+		clause += ", but " + archived.Doubt + " (see " + o.scope.Command("archive status").Quoted() + ")"
 	}
 	return clause
 }
@@ -163,8 +168,8 @@ func (o Outlook) Lines() (lines []string) {
 	switch {
 	case o.IsUnsupported() || o.Err == nil || len(names) > 0:
 	case o.Action == operation.RemoveNode:
-		return []string{fmt.Sprintf("whether node %d has replicas of deleted topics is unknown; 'chronik undelete' "+
-			"lists the trash", o.Node)}
+		return []string{fmt.Sprintf("whether node %d has replicas of deleted topics is unknown; %s lists the trash",
+			o.Node, o.scope.Command("undelete").Quoted())}
 	default:
 		names = slices.Clone(o.Names)
 	}
@@ -189,7 +194,7 @@ func (o Outlook) Lines() (lines []string) {
 func (o Outlook) Summary() []string {
 	lines := o.Lines()
 	if more := len(lines) - maxNamed; more > 0 && o.Action == operation.Trim {
-		lines = append(lines[:maxNamed], "'chronik archive status' shows what the archive has of "+
+		lines = append(lines[:maxNamed], o.scope.Command("archive status").Quoted()+" shows what the archive has of "+
 			humanize.Count(more, "more topic"))
 	}
 	return lines

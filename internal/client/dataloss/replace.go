@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
@@ -33,5 +34,5 @@ func CheckReplaceable(s *session.Session, topic string, others ...string) error 
 	}
 	slices.Sort(active)
 	return exit.Refusedf("the groups of topic %s must have no members: stop the consumers of %s; "+
-		"'chronik group describe' lists them", topic, strings.Join(active, ", "))
+		"%s lists them", topic, advice.Escape(strings.Join(active, ", ")), s.Quoted("group describe"))
 }

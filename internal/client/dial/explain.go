@@ -51,9 +51,9 @@ func (d *Dialer) ExplainRejection(address string, err error) error {
 				"from %s begins or ends with a space", address, d.settings.User, d.file)
 		}
 		return exit.Errorf(exit.Denied, "%s rejected user %s: wrong username or password; correct "+
-			"sasl.jaas.config in %s, or ask an administrator to reset the password: chronik user set %s; if no "+
+			"sasl.jaas.config in %s, or ask an administrator to reset the password: %s; if no "+
 			"administrator can authenticate, see \"Locked out\" in docs/security.md",
-			address, d.settings.User, d.file, advice.Quote(d.settings.User))
+			address, d.settings.User, d.file, advice.Command("user set", d.settings.User))
 	}
 	return nil
 }

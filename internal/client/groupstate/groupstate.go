@@ -15,6 +15,7 @@ import (
 
 	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
@@ -54,6 +55,8 @@ type Group struct {
 	OffsetsExpiry *OffsetsExpiry `json:"offsets_expiry,omitempty"` // of an empty group
 	ExpiryUnknown bool           `json:"expiry_unknown,omitempty"` // why ExpirySeconds is null
 	Cause         *lag.Cause     `json:"cause,omitempty"`
+
+	scope advice.Scope // for the commands in notes
 }
 
 // OffsetsExpiry is the time until the first committed offset of an empty group expires.
@@ -136,6 +139,7 @@ func Describe(s *session.Session, name string) (*Group, error) {
 			topics[p.Topic] = true
 		}
 	}
+	g.scope = s.Advice
 	if err := g.addLogOffsets(s, offsets, topics); err != nil {
 		return nil, err
 	}
@@ -293,8 +297,8 @@ func (g *Group) addPartition(o *PartitionOffset) {
 		if *o.Committed < *o.Start && records > 0 {
 			o.Note = fmt.Sprintf("%s deleted before being consumed", humanize.Count(*o.Start-*o.Committed, "record"))
 		} else if o.Stable != nil && *o.Stable < *o.End && records > 0 {
-			o.Note = fmt.Sprintf("%d blocked by an open transaction: 'chronik txn list'",
-				*o.End-max(*o.Stable, *o.Committed))
+			o.Note = fmt.Sprintf("%d blocked by an open transaction: %s",
+				*o.End-max(*o.Stable, *o.Committed), g.scope.Command("txn list").Quoted())
 		}
 	}
 	g.Partitions = append(g.Partitions, *o)
@@ -328,13 +332,13 @@ func (g *Group) CommittedPartitions() int {
 
 // notFoundError returns the error for a group that does not exist, with the most similar name if there is one.
 func notFoundError(s *session.Session, name string) error {
-	next := "'chronik group list' lists all groups"
+	next := s.Quoted("group list") + " lists all groups"
 	if all, err := s.Admin.ListGroups(s.Ctx); err == nil {
 		if like := kafkatext.ClosestName(name, all.Groups()); like != "" {
-			next = fmt.Sprintf("did you mean %s? 'chronik group list' lists all groups", like)
+			next = fmt.Sprintf("did you mean %s? %s", advice.Escape(like), next)
 		}
 	}
-	return exit.Errorf(exit.NotFound, "no group %s at %s; %s", name, s.Address, next)
+	return exit.Errorf(exit.NotFound, "no group %s at %s; %s", advice.Escape(name), s.Address, next)
 }
 
 // CheckNoMembers returns an error if the group has members, whose commits would overwrite a change of its offsets.

@@ -29,7 +29,7 @@ func (g *Group) Heading() []string {
 	if g.Assignor != "" {
 		first += ", assignor " + g.Assignor
 	}
-	lines := []string{fmt.Sprintf("%s, coordinator %d", first, g.Coordinator)}
+	lines := []string{advice.Escape(fmt.Sprintf("%s, coordinator %d", first, g.Coordinator))}
 	for _, text := range g.explanation() {
 		lines = append(lines, advice.Escape(text))
 	}
@@ -90,7 +90,7 @@ func (g *Group) explanation() []string {
 		lines = append(lines, "offsets: expire "+when+", unless the group is used again")
 	}
 	if g.Cause != nil {
-		lines = append(lines, "cause: "+g.Cause.Text, "next: "+g.Cause.Next)
+		lines = append(lines, "cause: "+g.Cause.Text, "next: "+g.scope.Complete(g.Cause.Next))
 	}
 	return lines
 }

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -29,18 +28,17 @@ func (st *Status) advise(meta *kadm.Metadata) {
 	st.adviseOfflineReplicas(meta)
 	st.adviseLeaderless(meta)
 	if len(st.FullDisks) > 0 {
-		st.addStep("free disk space on node %s: delete topics or records, or enlarge the disk; the node then accepts "+
-			"writes again and catches up", strings.ReplaceAll(kafkatext.JoinIDs(st.FullDisks), ",", " and "))
+		st.add(condition.FreeSpaceStep(st.FullDisks...))
 	} else if len(missing)+len(st.Unreachable)+len(st.Blocked) == 0 && len(st.UnderReplicated) > len(st.Throttled) &&
 		!condition.Has(st.Conditions, condition.ReassignmentStalled) {
-		st.addStep(
-			"wait: replicas are catching up; if this persists, 'chronik topic describe' shows which are out of " +
-				"the ISR")
+		st.addStep("wait: replicas are catching up; if this persists, %s shows which are out of the ISR",
+			st.scope.Command("topic describe").Quoted())
 	}
 	if len(st.Throttled) > 0 {
-		st.addStep(throttleStep)
+		st.add(throttleStep)
 	}
-	if len(st.Nodes) == 2 && len(missing) == 0 {
+	isForming := condition.Has(st.Conditions, condition.ClusterForming)
+	if len(st.Nodes) == 2 && len(missing) == 0 && !st.isKafka && !isForming {
 		st.addStep("add a third node: a cluster of two loses its quorum when either node fails")
 	}
 }
@@ -87,18 +85,18 @@ func (st *Status) adviseMissingNodes(meta *kadm.Metadata) []int32 {
 	for _, c := range st.Conditions {
 		if len(c.Stopped) > 0 && c.Next != "" {
 			restartable = without(restartable, c.Stopped)
-			st.addStep("%s", advice.Escape(c.Next))
+			st.add(advice.Text(c.Next))
 		}
 	}
 	if len(restartable) > 0 {
 		nodeList, pronoun := kafkatext.Nodes(restartable)
 		st.addStep("start %s again, with the same settings and data directory: %s will catch up from the other "+
-			"nodes; if a node exits instead, run chronik doctor on its directory", nodeList, pronoun)
+			"nodes; if a node exits instead, run %s on its directory", nodeList, pronoun, advice.Command("doctor"))
 	}
-	if st.Controller < 0 && len(registered) > 0 && 2*len(registered) >= len(st.Nodes) {
+	if st.Controller < 0 && len(registered) > 0 && 2*len(registered) >= len(st.Nodes) && !st.isKafka {
 		nodeList, _ := kafkatext.Nodes(registered)
-		st.addStep("or, if the disks of %s are permanently lost, recover the cluster from the remaining nodes: "+
-			"chronik recover --help", nodeList)
+		st.add(advice.Command("recover").Switch("--help").
+			Because("or, if the disks of %s are permanently lost, recover the cluster from the remaining nodes", nodeList))
 	}
 	return missing
 }
@@ -108,17 +106,26 @@ func (st *Status) adviseDecommission(meta *kadm.Metadata, missing []int32) {
 	if st.Controller < 0 {
 		return // neither a removal nor a reassignment can be committed
 	}
+	runningBrokers := 0
+	for _, n := range st.Nodes {
+		if !n.ControllerOnly && !slices.Contains(missing, n.ID) {
+			runningBrokers++
+		}
+	}
 	maxReplicas := 0
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) { maxReplicas = max(maxReplicas, len(p.Replicas)) })
 	for _, n := range st.Nodes {
 		switch {
 		case n.Role != roleDown || n.lacksListener || len(st.Offline) > 0:
 			// The node is running, or it may hold the only copy of an offline partition.
+		case n.ControllerOnly:
+			// It is not registered as a broker, so it cannot be unregistered.
 		case n.Replicas == 0:
-			st.addStep("or, if node %d is permanently lost, unregister it: chronik cluster remove-node %[1]d", n.ID)
-		case len(st.Nodes)-len(missing) >= maxReplicas:
-			st.addStep("or, if node %d is permanently lost, reassign its replicas: chronik partition reassign plan "+
-				"--out plan.json", n.ID)
+			st.add(advice.Command("cluster remove-node", n.ID).
+				Because("or, if node %d is permanently lost, unregister it", n.ID))
+		case runningBrokers >= maxReplicas:
+			st.add(advice.Command("partition reassign plan").Flag("--out", "plan.json").
+				Because("or, if node %d is permanently lost, reassign its replicas", n.ID))
 		}
 	}
 }
@@ -137,14 +144,30 @@ func (st *Status) adviseLeaderless(meta *kadm.Metadata) {
 			st.addStep("%s waits for node %s, which has every acknowledged record", p,
 				strings.ReplaceAll(kafkatext.JoinIDs(d.ISR), ",", " or "))
 		default:
-			st.addStep("the disk that had every acknowledged record of %s is lost; to continue with the records that "+
-				"the remaining replicas have: chronik partition elect %[1]s --unclean", p)
+			st.add(uncleanElectionStep(p).Because("the disk that had every acknowledged record of %s is lost; to "+
+				"continue with the records that the remaining replicas have", p))
 		}
 	}
 }
 
-func (st *Status) addStep(format string, args ...any) {
-	st.Next = append(st.Next, fmt.Sprintf(format, args...))
+func uncleanElectionStep(p kafkatext.TopicPartition) advice.Step {
+	return advice.Command("partition elect", p).Switch("--unclean")
+}
+
+// add appends the steps that the advice does not have yet.
+func (st *Status) add(steps ...advice.Step) { st.Next = appendSteps(st.Next, st.scope, steps...) }
+
+// addStep adds a step that has no command of its own.
+func (st *Status) addStep(format string, args ...any) { st.add(advice.Manual(format, args...)) }
+
+// appendSteps renders steps in a scope, and appends those that the list does not have yet.
+func appendSteps(list []string, scope advice.Scope, steps ...advice.Step) []string {
+	for _, step := range steps {
+		if line := step.In(scope).String(); line != "" && !slices.Contains(list, line) {
+			list = append(list, line)
+		}
+	}
+	return list
 }
 
 // without returns the elements of ids that are not in exclude.

@@ -3,9 +3,12 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"chronik.dev/chronik/broker/cluster/replica"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -38,37 +41,32 @@ func (r BlockedReplica) String() string {
 	return fmt.Sprintf("%s is blocked on node %d: %s", r.TopicPartition, r.Node, r.Reason)
 }
 
-// affectsClients reports whether the partition is fully or partly unavailable, rather than only under-replicated.
-func (r BlockedReplica) affectsClients() bool {
-	return r.Obstacle != string(replica.Diverged) && r.Obstacle != string(replica.Failing)
-}
-
 // nextSteps returns the advice for the replica. Accepting a loss comes last as long as a node that is down may still
 // have the records.
-func (r BlockedReplica) nextSteps() []string {
-	var steps []string
-	command := fmt.Sprintf("chronik partition elect %s --unclean", r.TopicPartition)
-	if r.Command != "" {
-		command = fmt.Sprintf("stop node %d and run on its host: %s", r.Node, r.Command)
-	}
+func (r BlockedReplica) nextSteps() []advice.Step {
+	step := uncleanElectionStep(r.TopicPartition)
+	var reasons []string
+	var steps []advice.Step
 	switch {
 	case r.Obstacle == string(replica.Failing):
-		command = fmt.Sprintf("wait: node %d is retrying; if the problem persists, on node %[1]d: %s", r.Node,
-			r.Command)
+		return []advice.Step{advice.Text(r.Command).
+			Because("wait: node %d is retrying; if the problem persists, on node %[1]d", r.Node)}
 	case len(r.WaitsFor) > 0:
-		which, _ := kafkatext.Nodes(r.WaitsFor)
-		steps = append(steps, fmt.Sprintf("%s waits for %s, which may have the missing records", r.TopicPartition,
-			which))
-		command = "or, if that is impossible, accept the loss: " + command
+		steps = append(steps, advice.Manual("%s waits for %s, which may have the missing records", r.TopicPartition,
+			condition.NameNodes(r.WaitsFor)))
+		reasons = append(reasons, "or, if that is impossible, accept the loss")
 	case r.Obstacle == string(replica.CorruptLeader):
-		command = fmt.Sprintf("if no other replica of %s joins the ISR within minutes, accept the loss: %s",
-			r.TopicPartition, command)
+		reasons = append(reasons,
+			fmt.Sprintf("if no other replica of %s joins the ISR within minutes, accept the loss", r.TopicPartition))
 	case r.Obstacle == string(replica.Diverged):
-		command = fmt.Sprintf(
-			"to keep the leader's log and move the diverging records of node %d to its evidence/ directory: %s",
-			r.Node, command)
+		reasons = append(reasons, fmt.Sprintf(
+			"to keep the leader's log and move the diverging records of node %d to its evidence/ directory", r.Node))
 	}
-	return append(steps, command)
+	if r.Command != "" {
+		step = advice.Text(r.Command)
+		reasons = append(reasons, fmt.Sprintf("stop node %d and run on its host", r.Node))
+	}
+	return append(steps, step.Because("%s", strings.Join(reasons, ": ")))
 }
 
 // hasBlockedReplica reports whether any replica of p is blocked.
@@ -79,14 +77,14 @@ func (st *Status) hasBlockedReplica(p kafkatext.TopicPartition) bool {
 // isLeaderBlocked reports whether p has a leader according to the metadata, but that leader serves no requests.
 func (st *Status) isLeaderBlocked(p kafkatext.TopicPartition) bool {
 	return slices.ContainsFunc(st.Blocked, func(r BlockedReplica) bool {
-		return r.TopicPartition == p && r.affectsClients() && r.Obstacle != string(replica.CorruptLeader)
+		return r.TopicPartition == p && condition.Obstacle(r.Obstacle).StopsPartition()
 	})
 }
 
 // adviseBlocked adds the advice for the first few blocked replicas.
 func (st *Status) adviseBlocked() {
 	for _, r := range st.Blocked[:min(len(st.Blocked), maxExplained)] {
-		st.Next = append(st.Next, r.nextSteps()...)
+		st.add(r.nextSteps()...)
 	}
 }
 

@@ -22,15 +22,7 @@ func (st *Status) addConditions(sv *survey) {
 	all := condition.DuplicateAddresses(nodesByAddress)
 	st.sharesAddresses = len(all) > 0
 	for _, n := range st.Nodes {
-		report := sv.brokers[n.ID]
-		if n.running {
-			all = append(all, condition.Condition{
-				Kind: condition.AddressUnreachable, Level: condition.Critical, Node: n.ID, Count: 1,
-				Text: fmt.Sprintf("running, but no broker responds at its advertised address, %s", n.Address),
-				Next: fmt.Sprintf("check advertised.listeners of node %d, and the firewalls between this host and %s",
-					n.ID, n.Address),
-			})
-		} else if n.Reachable && report.problems != nil {
+		if report := sv.brokers[n.ID]; n.Reachable && report.problems != nil {
 			all = append(all, report.problems.Conditions...)
 		}
 	}
@@ -40,15 +32,20 @@ func (st *Status) addConditions(sv *survey) {
 			return n.ID == c.Node && n.Reachable && n.Address == c.Address
 		})
 	})
-	condition.Sort(all)
-	st.Conditions = append(st.Conditions, slices.CompactFunc(all, func(a, b condition.Condition) bool {
-		return a.Kind == b.Kind && a.Node == b.Node && a.Text == b.Text
-	})...)
-}
-
-// hasCriticalCondition reports whether a condition affects clients, or will at the next restart.
-func (st *Status) hasCriticalCondition() bool {
-	return slices.ContainsFunc(st.Conditions, func(c condition.Condition) bool { return c.Level == condition.Critical })
+	st.reported = condition.Merge(all)
+	st.Conditions = slices.Clone(st.reported)
+	for _, n := range st.Nodes {
+		if n.running && !n.ControllerOnly {
+			// The field conditions has this problem under the kind of a node's own check of its address.
+			c := condition.MisadvertisedNode(n.ID, n.Address)
+			c.Kind = condition.AddressUnreachable
+			st.Conditions = append(st.Conditions, c)
+		}
+	}
+	condition.Sort(st.Conditions)
+	for i := range st.Conditions {
+		st.Conditions[i].Next = st.scope.Complete(st.Conditions[i].Next)
+	}
 }
 
 // describeConditions returns a line for each condition of a sorted list. Nodes with the same condition share a line.
@@ -66,34 +63,51 @@ func describeConditions(sorted []condition.Condition) (lines []string) {
 			which, _ := kafkatext.Nodes(nodes)
 			line = which + ": " + line
 		}
-		lines, nodes = append(lines, line), nil
+		lines = append(lines, line)
+		nodes = nil
 	}
 	return lines
 }
 
 // conditionSteps returns the next steps for conditions, each once.
-func conditionSteps(all []condition.Condition) (steps []string) {
+func conditionSteps(all []condition.Condition) (steps []advice.Step) {
+	seen := map[string]bool{"": true}
 	for _, c := range all {
-		// The advice for nodes that are down and for replicas that are catching up covers these two.
-		if c.Kind == condition.NoQuorum || c.Kind == condition.NotInSync {
-			continue
-		}
-		if next := advice.Escape(c.Next); next != "" && !slices.Contains(steps, next) {
-			steps = append(steps, next)
+		switch c.Kind {
+		case condition.NoQuorum, condition.NotInSync, condition.NodeDown:
+			// The advice for nodes that are down and for replicas that are catching up covers these.
+		default:
+			if !seen[c.Next] {
+				seen[c.Next] = true
+				steps = append(steps, advice.Text(c.Next))
+			}
 		}
 	}
 	return steps
 }
 
-// shownConditions returns the conditions that the text output explains.
-func (st *Status) shownConditions() []condition.Condition {
-	return condition.Abridge(st.Conditions, maxExplained)
+// shownProblems returns the problems that the text output describes in the words of their rules. It has more detail
+// about the others.
+func (st *Status) shownProblems() []condition.Condition {
+	shown := slices.DeleteFunc(slices.Clone(st.Problems), func(c condition.Condition) bool {
+		switch c.Kind {
+		case condition.SeparateClusters, condition.PartitionsOffline, condition.UnderMinISR, condition.UnderReplicated,
+			condition.ReplicaOffline, condition.ReplicaBlocked, condition.DiskIsFull, condition.ClockPaused:
+			return true
+		case condition.NoQuorum:
+			return c.Node == condition.ClusterWide
+		case condition.NodeUnreachable:
+			return !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.ID == c.Node && n.running })
+		}
+		return false
+	})
+	return condition.Abridge(shown, maxExplained)
 }
 
-// text collects the lines of a description.
+// text collects the lines of a description. It escapes them, because they contain names that clients have chosen.
 type text struct{ lines []string }
 
-func (t *text) add(line string) { t.lines = append(t.lines, line) }
+func (t *text) add(line string) { t.lines = append(t.lines, advice.Escape(line)) }
 
 func (t *text) addf(format string, args ...any) { t.add(fmt.Sprintf(format, args...)) }
 

@@ -2,11 +2,12 @@ package health
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"slices"
 	"sync"
 	"time"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // fencedDialTimeout is short, because the host of a fenced node is often down, and the result only refines the advice.
@@ -14,8 +15,8 @@ const fencedDialTimeout = 300 * time.Millisecond
 
 // adviseListeningNodes returns a step for each fenced node whose address still accepts connections. The metadata does
 // not tell a stopped node from one that hangs, and starting the latter again would fail.
-func adviseListeningNodes(ctx context.Context, nodes []NodeStatus, timeout time.Duration) []string {
-	steps := make([]string, len(nodes))
+func adviseListeningNodes(ctx context.Context, nodes []NodeStatus, timeout time.Duration) []advice.Step {
+	steps := make([]advice.Step, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		if n.Role != roleDown || n.Address == "" {
@@ -24,11 +25,11 @@ func adviseListeningNodes(ctx context.Context, nodes []NodeStatus, timeout time.
 		wg.Go(func() {
 			if conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", n.Address); err == nil {
 				_ = conn.Close()
-				steps[i] = fmt.Sprintf("node %d is fenced, but %s accepts connections, so it may be starting, frozen "+
-					"or cut off from the other nodes: check its process and its log first", n.ID, n.Address)
+				steps[i] = advice.Manual("node %d is fenced, but %s accepts connections, so it may be starting, "+
+					"frozen or cut off from the other nodes: check its process and its log first", n.ID, n.Address)
 			}
 		})
 	}
 	wg.Wait()
-	return slices.DeleteFunc(steps, func(step string) bool { return step == "" })
+	return slices.DeleteFunc(steps, advice.Step.IsZero)
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
@@ -30,10 +31,27 @@ func NewInspector(ctx context.Context, client *kgo.Client, admin *kadm.Client) *
 }
 
 // DownNodes returns the nodes that host replicas or belong to the controller quorum but are not listed as brokers.
+// Apache Kafka's dedicated controllers are not among them, because they can host no replicas.
 func (in *Inspector) DownNodes(meta *kadm.Metadata) []int32 {
-	st := &Status{}
-	st.addNodes(&survey{meta: *meta, quorum: in.describeQuorum(meta.Controller)})
+	sv := &survey{meta: *meta, brokers: map[int32]*brokerReport{}}
+	in.probeNewBrokers(sv)
+	sv.quorum, _ = in.describeQuorum(meta.Controller)
+	st := &Status{Controller: meta.Controller}
+	st.addNodes(sv)
+	in.addFencedNodes(st, sv)
+	st.identifyControllers(sv)
+	st.Nodes = slices.DeleteFunc(st.Nodes, func(n NodeStatus) bool { return n.ControllerOnly })
 	return st.downNodes()
+}
+
+// IsChronik reports whether a broker is known to be a chronik node.
+func (in *Inspector) IsChronik(node int32) bool {
+	if versions := in.apiVersions(node); versions != nil && versions.HasKey(operation.Key) {
+		return true
+	}
+	report := &brokerReport{}
+	in.addDiskReserve(node, report)
+	return report.isChronik
 }
 
 // assess builds the status of the nodes and partitions, without a verdict and advice.
@@ -45,11 +63,13 @@ func (in *Inspector) assess(sv *survey) *Status {
 		Unreachable: []int32{}, Offline: []kafkatext.TopicPartition{}, OfflineReplicas: []OfflineReplica{},
 		UnderMinISR: []kafkatext.TopicPartition{}, UnderReplicated: []kafkatext.TopicPartition{}, FullDisks: []int32{},
 		Unstable: []string{}, Next: []string{},
+		Blocked: []BlockedReplica{}, ClockPauses: []clockPause{},
+		scope: advice.FromContext(in.ctx), isKafka: !sv.isChronik,
 	}
-	st.Blocked, st.ClockPauses, st.Conditions = []BlockedReplica{}, []clockPause{}, []condition.Condition{}
 	// The order matters: each step uses the results of those before it.
 	st.addNodes(sv)
 	in.addFencedNodes(st, sv)
+	st.identifyControllers(sv)
 	st.addNodeProblems(sv)
 	st.addConditions(sv)
 	in.addPartitionHealth(st, sv)
@@ -72,26 +92,16 @@ func (in *Inspector) ClusterStatus() (*Status, error) {
 	in.addGroups(st, reachable)
 	in.addOpenTransactions(st, reachable)
 	st.Throttled = in.findThrottled(st, sv, st.UnderReplicated)
-	switch {
-	case len(st.Offline)+len(st.UnderMinISR) > 0 || st.Controller < 0 || st.HasFullLeader() || st.sharesAddresses,
-		condition.Has(st.Conditions, condition.NodeDiverged),
-		slices.ContainsFunc(st.Blocked, BlockedReplica.affectsClients):
-		st.Verdict = Broken
-	case len(st.Unreachable)+len(st.OfflineReplicas)+len(st.Blocked)+len(st.UnderReplicated)+len(st.downNodes())+
-		len(st.FullDisks) > 0,
-		st.hasClockSkew(), st.hasCriticalCondition(), condition.Has(st.Conditions, condition.ArchiveStopped):
-		st.Verdict = Degraded
+	st.SeparateClusters = <-separate
+	st.applyRules(sv)
+	if st.SeparateClusters != nil {
+		st.add(separateClustersStep)
 	}
 	st.advise(&sv.meta)
-	st.Next = append(st.Next, adviseListeningNodes(in.ctx, st.Nodes, fencedDialTimeout)...)
-	for _, step := range conditionSteps(st.shownConditions()) {
-		if !slices.Contains(st.Next, step) {
-			st.Next = append(st.Next, step)
-		}
-	}
-	st.adviseClocks()
-	if st.SeparateClusters = <-separate; st.SeparateClusters != nil {
-		st.Verdict, st.Next = Broken, slices.Insert(st.Next, 0, separateClustersAdvice)
+	st.add(adviseListeningNodes(in.ctx, st.Nodes, fencedDialTimeout)...)
+	st.add(conditionSteps(st.shownProblems())...)
+	for _, p := range st.ClockPauses {
+		st.add(advice.Text(p.Next))
 	}
 	return st, nil
 }
@@ -140,7 +150,8 @@ func (in *Inspector) addOpenTransactions(st *Status, reachable []int32) {
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
-	if st.Transactions = len(ids); len(ids) == 0 {
+	st.Transactions = len(ids)
+	if len(ids) == 0 {
 		return
 	}
 	ctx, cancel := in.probeContext()
@@ -149,7 +160,8 @@ func (in *Inspector) addOpenTransactions(st *Status, reachable []int32) {
 	for _, t := range described {
 		if age := *SecondsSince(t.StartTimestamp); t.Err == nil && slices.Contains(OpenTxnStates, t.State) &&
 			age > st.OldestTxn {
-			st.OldestTxn, st.oldestTxnID = age, t.TxnID
+			st.OldestTxn = age
+			st.oldestTxnID = t.TxnID
 		}
 	}
 }
@@ -158,6 +170,11 @@ func (in *Inspector) addOpenTransactions(st *Status, reachable []int32) {
 // controller quorum with their lag.
 func (st *Status) addNodes(sv *survey) {
 	meta := &sv.meta
+	// Without a quorum leader there is no active controller. The metadata still names one, but that broker only
+	// forwards requests once a leader is elected. Apache Kafka's metadata always names an arbitrary broker.
+	if sv.quorum != nil && (sv.quorum.leader < 0 || !sv.isChronik) {
+		st.Controller = sv.quorum.leader
+	}
 	all := map[int32]*NodeStatus{}
 	nodeByID := func(id int32) *NodeStatus {
 		if all[id] == nil {
@@ -167,11 +184,15 @@ func (st *Status) addNodes(sv *survey) {
 	}
 	for _, b := range meta.Brokers {
 		n := nodeByID(b.NodeID)
-		n.Address, n.Rack, n.Role = fmt.Sprintf("%s:%d", b.Host, b.Port), kafkatext.OrEmpty(b.Rack), roleBroker
+		n.Address = fmt.Sprintf("%s:%d", b.Host, b.Port)
+		n.Rack = kafkatext.OrEmpty(b.Rack)
+		n.Role = roleBroker
 		if report := sv.brokers[b.NodeID]; report != nil {
-			n.Reachable, n.running, n.Cordoned = report.reachable, report.running, report.cordoned
+			n.Reachable = report.reachable
+			n.running = report.running
+			n.Cordoned = report.cordoned
 		}
-		if b.NodeID == meta.Controller {
+		if b.NodeID == st.Controller {
 			n.Role = roleController
 		}
 		if !n.Reachable {
@@ -194,19 +215,12 @@ func (st *Status) addNodes(sv *survey) {
 	if sv.quorum != nil {
 		for id, member := range sv.quorum.members {
 			n := nodeByID(id)
-			n.inQuorum, n.voter = true, member.voter
+			n.inQuorum = true
+			n.voter = member.voter
 			// The leader remembers how far a node got before it failed, which says nothing about that node now.
 			if sv.quorum.leader >= 0 && (n.Reachable || n.running) {
 				n.MetadataLag = member.lag
 			}
-		}
-	}
-	// Without a quorum leader there is no active controller. The metadata still names one, but that broker only
-	// forwards requests once a leader is elected.
-	if sv.quorum != nil && sv.quorum.leader < 0 {
-		st.Controller = -1
-		if n := all[meta.Controller]; n != nil {
-			n.Role = roleBroker
 		}
 	}
 	for _, n := range all {
@@ -236,12 +250,48 @@ func (in *Inspector) addFencedNodes(st *Status, sv *survey) {
 		})
 		// A node that is missing even among the fenced brokers has either left the quorum, or is a member without a
 		// listener of this name.
-		n.unregistered, n.lacksListener = index < 0 && !n.inQuorum, index < 0 && n.inQuorum
+		n.unregistered = index < 0 && !n.inQuorum
+		n.lacksListener = index < 0 && n.inQuorum
 		if index >= 0 && n.Address == "" {
 			b := resp.Brokers[index]
-			n.Address, n.Rack = fmt.Sprintf("%s:%d", b.Host, b.Port), kafkatext.OrEmpty(b.Rack)
+			n.Address = fmt.Sprintf("%s:%d", b.Host, b.Port)
+			n.Rack = kafkatext.OrEmpty(b.Rack)
 		}
 	}
+}
+
+// identifyControllers finds Apache Kafka's dedicated controllers: the members of the quorum that are not registered as
+// brokers. No client can reach them, so only the quorum tells whether they are running.
+func (st *Status) identifyControllers(sv *survey) {
+	q := sv.quorum
+	if sv.isChronik || q == nil {
+		return
+	}
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		if n.Role != roleDown || !n.inQuorum || n.Address != "" {
+			continue
+		}
+		if n.Replicas > 0 {
+			// Kafka before 4.0 does not list a fenced broker, which then looks like one without the listener.
+			n.lacksListener = n.lacksListener && q.isInContact(n.ID)
+			continue
+		}
+		n.ControllerOnly = true
+		n.lacksListener = false
+		if q.isInContact(n.ID) {
+			n.running = true
+			n.MetadataLag = q.members[n.ID].lag
+			n.Role = roleStandby
+		}
+		if n.ID == q.leader {
+			n.Role = roleController
+		}
+	}
+	// The leader keeps listing an observer for minutes after it has been unregistered.
+	st.Nodes = slices.DeleteFunc(st.Nodes, func(n NodeStatus) bool {
+		return n.ControllerOnly && !n.voter && !n.running
+	})
 }
 
 // pickSource returns the one of the reachable brokers whose metadata is most likely to be current.

@@ -23,7 +23,8 @@ func (st *Status) addNodeProblems(sv *survey) {
 	for _, id := range sv.reachable(sv.meta.Brokers.NodeIDs()) {
 		report := sv.brokers[id].problems
 		if report == nil {
-			unanswered, responded = append(unanswered, id), responded && !sv.brokers[id].noResponse
+			unanswered = append(unanswered, id)
+			responded = responded && !sv.brokers[id].noResponse
 			continue
 		}
 		st.Archive = archivereport.Better(st.Archive, report.Archive)
@@ -61,26 +62,25 @@ func (in *Inspector) LogDirs(node int32) *kmsg.DescribeLogDirsResponse {
 	return ask[*kmsg.DescribeLogDirsResponse](in, node, req)
 }
 
-// isDiskFull reports whether a node has less free disk space than it reserves for recovery. It returns false for a node
-// that does not report the figures, such as an older chronik. Apache Kafka shuts down when its disk is full.
-func (in *Inspector) isDiskFull(node int32, dirs *kmsg.DescribeLogDirsResponse) bool {
+// addDiskReserve marks the disk as full if the node has less free space than it reserves for recovery. Apache Kafka has
+// no such setting, and shuts down when its disk is full. The setting therefore also identifies the releases of chronik
+// that lack the private API.
+func (in *Inspector) addDiskReserve(node int32, report *brokerReport) {
 	ctx, cancel := in.probeContext()
 	defer cancel()
 	configs, err := in.admin.DescribeBrokerConfigs(ctx, node)
 	if err != nil || len(configs) != 1 {
-		return false
+		return
 	}
-	reserve := int64(-1)
 	for _, c := range configs[0].Configs {
-		if c.Key == diskReserveKey {
-			// An invalid value counts as 0.
-			reserve, _ = strconv.ParseInt(c.MaybeValue(), 10, 64)
+		if c.Key != diskReserveKey {
+			continue
+		}
+		report.isChronik = true
+		// An invalid value counts as 0.
+		reserve, _ := strconv.ParseInt(c.MaybeValue(), 10, 64)
+		for _, d := range report.disks {
+			report.diskFull = report.diskFull || (d.Total > 0 && d.Free < config.DiskReserve(reserve, d.Total))
 		}
 	}
-	for _, d := range dirs.Dirs {
-		if d.TotalBytes > 0 && d.UsableBytes < config.DiskReserve(reserve, d.TotalBytes) {
-			return true
-		}
-	}
-	return false
 }

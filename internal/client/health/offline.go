@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
@@ -26,7 +27,9 @@ func (r OfflineReplica) String() string {
 }
 
 // nextStep returns the repair command and the node on which to run it.
-func (r OfflineReplica) nextStep() string { return fmt.Sprintf("on node %d: %s", r.Node, r.Command) }
+func (r OfflineReplica) nextStep() advice.Step {
+	return advice.Text(r.Command).Because("on node %d", r.Node)
+}
 
 // maxExplained limits how many offline or blocked replicas the text output explains.
 const maxExplained = 3
@@ -41,9 +44,7 @@ func writeOfflineReplicas(w *text, all []OfflineReplica) {
 			break
 		}
 		w.add(r.String())
-		if !slices.Contains(next, r.nextStep()) {
-			next = append(next, r.nextStep())
-		}
+		next = appendSteps(next, advice.Scope{}, r.nextStep())
 	}
 	w.addAll("next: ", next)
 }
@@ -91,12 +92,11 @@ func (st *Status) adviseOfflineReplicas(meta *kadm.Metadata) {
 				// The repair cannot start until the partition has a leader, and other advice covers that.
 				continue
 			}
-			next = fmt.Sprintf(
-				"wait: node %d is repairing its replicas from the other nodes; if the problem persists, %s", r.Node,
-				next)
+			next = next.Because("wait: node %d is repairing its replicas from the other nodes; if the problem "+
+				"persists, on node %[1]d", r.Node)
 		}
-		if !slices.Contains(st.Next, next) && !st.hasBlockedReplica(r.TopicPartition) {
-			st.Next = append(st.Next, next)
+		if !st.hasBlockedReplica(r.TopicPartition) {
+			st.add(next)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package health
 import (
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -42,8 +43,9 @@ func (q *quorum) isInContact(node int32) bool {
 }
 
 // describeQuorum asks a broker for the controller quorum. It returns nil if the request fails, or if the cluster does
-// not support it.
-func (in *Inspector) describeQuorum(node int32) *quorum {
+// not support it. silent means that the broker neither described the quorum nor denied the request, as a broker of
+// Apache Kafka does when it cannot reach an active controller.
+func (in *Inspector) describeQuorum(node int32) (q *quorum, silent bool) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	topic := kmsg.NewDescribeQuorumRequestTopic()
 	topic.Topic, topic.Partitions = "__cluster_metadata", []kmsg.DescribeQuorumRequestTopicPartition{{}}
@@ -51,17 +53,24 @@ func (in *Inspector) describeQuorum(node int32) *quorum {
 	resp := ask[*kmsg.DescribeQuorumResponse](in, node, req)
 	if resp == nil || resp.ErrorCode != 0 || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 ||
 		resp.Topics[0].Partitions[0].ErrorCode != 0 {
-		return nil
+		if resp != nil {
+			return nil, resp.ErrorCode != kerr.ClusterAuthorizationFailed.Code
+		}
+		// A cluster with ZooKeeper has no quorum.
+		versions := in.apiVersions(node)
+		return nil, versions == nil || versions.HasKey(req.Key())
 	}
 	p := &resp.Topics[0].Partitions[0]
-	q := &quorum{
+	q = &quorum{
 		leader: p.LeaderID, epoch: p.LeaderEpoch, fromLeader: p.LeaderID == node, voters: len(p.CurrentVoters),
 		members: map[int32]quorumMember{},
 	}
 	// The leader's own timestamp is the present, by the clock that the other timestamps come from.
-	end, now := p.HighWatermark, int64(0)
+	end := p.HighWatermark
+	now := int64(0)
 	for _, r := range p.CurrentVoters {
-		end, now = max(end, r.LogEndOffset), max(now, r.LastFetchTimestamp)
+		end = max(end, r.LogEndOffset)
+		now = max(now, r.LastFetchTimestamp)
 	}
 	for i, r := range slices.Concat(p.CurrentVoters, p.Observers) {
 		if _, listed := q.members[r.ReplicaID]; listed || r.ReplicaID < 0 {
@@ -76,5 +85,5 @@ func (in *Inspector) describeQuorum(node int32) *quorum {
 		}
 		q.members[r.ReplicaID] = member
 	}
-	return q
+	return q, false
 }

@@ -74,7 +74,7 @@ func TestAdviceForUnknownFacts(t *testing.T) {
 		{false, []int32{3}, "check why node 3 does not respond"},
 	} {
 		q := &stopQuestion{obstacles: []string{"the disks cannot be read" + whyUnknown(c.responded, "Describe")}}
-		if got := q.adviseUnknown(c.unreachable); len(got) != 1 || !strings.HasPrefix(got[0], c.want) {
+		if got := q.adviseUnknown(c.unreachable); len(got) != 1 || !strings.HasPrefix(got[0].String(), c.want) {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -91,7 +91,7 @@ func TestFencedNodeThatListens(t *testing.T) {
 		{ID: 1, Role: roleBroker, Address: l.Addr().String()}, {ID: 2, Role: roleDown, Address: "127.0.0.1:0"},
 		{ID: 3, Role: roleDown, Address: l.Addr().String()},
 	}, time.Minute)
-	if len(steps) != 1 || !strings.HasPrefix(steps[0], "node 3 is fenced, but") {
+	if len(steps) != 1 || !strings.HasPrefix(steps[0].String(), "node 3 is fenced, but") {
 		t.Errorf("got %q", steps)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -68,6 +69,6 @@ func (st *Status) describeSeparateClusters() (lines []string) {
 	return lines
 }
 
-const separateClustersAdvice = "give clients the addresses of one cluster; if the nodes were meant to form one, copy " +
-	"the records that you need from the others, then start those on empty data directories with chronik.peers: " +
-	"chronik cluster init-config --help"
+var separateClustersStep = advice.Command("cluster init-config").Switch("--help").Because(
+	"give clients the addresses of one cluster; if the nodes were meant to form one, copy the records that you need " +
+		"from the others, then start those on empty data directories with chronik.peers")

@@ -15,13 +15,14 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 
 // Status is a snapshot of a cluster's health.
 type Status struct {
-	Verdict         string                     `json:"verdict"` // healthy, degraded or broken
+	Verdict         condition.Verdict          `json:"verdict"` // healthy, degraded or broken
 	Cluster         string                     `json:"cluster_id"`
 	Controller      int32                      `json:"controller"`     // -1 if there is none
 	Brokers         int                        `json:"brokers"`        // number of brokers in the metadata
@@ -43,6 +44,8 @@ type Status struct {
 	Transactions int          `json:"transactions_open"`
 	OldestTxn    float64      `json:"transaction_oldest_seconds"` // age; 0 if none is open
 	Next         []string     `json:"next"`                       // advice, one sentence per step
+	// all problems, most severe first; the verdict follows from them
+	Problems []condition.Condition `json:"problems"`
 	// what the nodes report about themselves and the cluster, most severe first
 	Conditions []condition.Condition `json:"conditions"`
 	Unchecked  []string              `json:"unchecked,omitempty"` // what the verdict does not cover, and why
@@ -53,6 +56,9 @@ type Status struct {
 	// set if the bootstrap addresses belong to different clusters
 	SeparateClusters []SeparateCluster `json:"separate_clusters,omitempty"`
 
+	scope           advice.Scope          // for the commands in the advice
+	isKafka         bool                  // the cluster rejects the commands that only chronik has
+	reported        []condition.Condition // the conditions of the nodes, and shared addresses
 	oldestTxnID     string
 	sharesAddresses bool // several brokers advertise one address to this client
 }
@@ -62,7 +68,7 @@ type NodeStatus struct {
 	ID          int32  `json:"node_id"`
 	Address     string `json:"address,omitempty"` // advertised address; empty if it is no longer known
 	Rack        string `json:"rack,omitempty"`
-	Role        string `json:"role"` // controller, broker or down
+	Role        string `json:"role"` // controller, broker, standby or down
 	Reachable   bool   `json:"answers"`
 	Leaders     int    `json:"leads"`           // number of partitions that it leads
 	Replicas    int    `json:"replicas"`        // number of replicas that it hosts
@@ -70,6 +76,8 @@ type NodeStatus struct {
 	MetadataLag *int64 `json:"metadata_behind"` // in entries of the metadata log; null if unknown
 	// Cordoned is set if the node reports that it gets no new replicas.
 	Cordoned bool `json:"cordoned,omitempty"`
+	// ControllerOnly is set for a dedicated controller of Apache Kafka, which serves no clients.
+	ControllerOnly bool `json:"controller_only,omitempty"`
 
 	inQuorum bool // it is a voter or a learner
 	voter    bool
@@ -86,14 +94,15 @@ type NodeStatus struct {
 const (
 	roleController = "controller"
 	roleBroker     = "broker"
+	roleStandby    = "standby" // a dedicated controller that is not the active one
 	roleDown       = "down"
 )
 
 // Verdicts about a cluster.
 const (
-	Healthy  = "healthy"
-	Degraded = "degraded"
-	Broken   = "broken"
+	Healthy  = condition.Healthy
+	Degraded = condition.Degraded
+	Broken   = condition.Broken
 )
 
 // longTxnSeconds is the age from which the status mentions an open transaction. Most transactions take less than a
@@ -120,11 +129,38 @@ func (st *Status) HasFullLeader() bool {
 
 // Headline returns what follows the verdict on the first line of the status.
 func (st *Status) Headline() string {
+	if st.Controller < 0 {
+		return st.describeLostQuorum()
+	}
 	facts := []string{
 		humanize.Count(st.Brokers, "broker"), humanize.Count(st.Topics, "topic"),
 		humanize.Count(st.Partitions, "partition"), humanize.Count(st.Groups, "group"),
 	}
-	return strings.Join(facts, ", ")
+	headline := strings.Join(facts, ", ")
+	if st.Verdict == Healthy && len(st.Unchecked) > 0 {
+		headline += "; some checks could not be made"
+	}
+	return headline
+}
+
+// describeLostQuorum says why there is no active controller. The metadata has stopped changing, so its counts of
+// brokers and partitions would mislead.
+func (st *Status) describeLostQuorum() string {
+	voters := 0
+	reachable := 0
+	for _, n := range st.Nodes {
+		if n.voter {
+			voters++
+		}
+		if n.voter && n.Reachable {
+			reachable++
+		}
+	}
+	if voters == 0 || 2*reachable > voters {
+		return "the controller quorum has not elected an active controller"
+	}
+	return fmt.Sprintf("the controller quorum has lost its majority: %d of %s reachable", reachable,
+		humanize.Count(voters, "voter"))
 }
 
 // Lines describes the problems and the next steps for a human reader.
@@ -150,7 +186,7 @@ func (st *Status) Lines() []string {
 		}
 	}
 	w.addAll("", describeThrottled(st.Throttled))
-	w.addAll("", describeConditions(st.shownConditions()))
+	w.addAll("", describeConditions(st.shownProblems()))
 	st.writeBlocked(w)
 	st.writeClockPauses(w)
 	for i, r := range st.OfflineReplicas {
@@ -165,19 +201,19 @@ func (st *Status) Lines() []string {
 	}
 	for _, n := range st.Nodes {
 		if n.Cordoned {
-			w.addf("node %d is cordoned and gets no new replicas; to use it again: "+
-				"chronik config unset broker %[1]d %s", n.ID, config.CordonedLogDirs)
+			w.addf("node %d is cordoned and gets no new replicas; to use it again: %s", n.ID,
+				UncordonStep(n.ID).In(st.scope))
 		}
 		if n.Cordoned && n.Replicas == 0 && n.inQuorum && st.Controller >= 0 {
-			w.add(n.describeDrained())
+			w.add(n.describeDrained().In(st.scope).String())
 		}
 	}
 	if len(st.Unstable) > 0 {
 		w.addf("groups without a stable assignment: %s", strings.Join(st.Unstable, ", "))
 	}
 	if st.OldestTxn >= longTxnSeconds {
-		w.addf("open transactions: %d; the oldest is %s, open for %s: chronik txn describe %[2]s",
-			st.Transactions, st.oldestTxnID, kafkatext.Duration(st.OldestTxn))
+		w.addf("open transactions: %d; the oldest is %s, open for %s: %s", st.Transactions, st.oldestTxnID,
+			kafkatext.Duration(st.OldestTxn), st.scope.Command("txn describe", st.oldestTxnID))
 	}
 	if st.Archive != nil {
 		w.addf("archive: %s", st.Archive.Summary())
@@ -187,14 +223,19 @@ func (st *Status) Lines() []string {
 	return w.lines
 }
 
+// UncordonStep returns the command that lets a cordoned node get new replicas again.
+func UncordonStep(node int32) advice.Step {
+	return advice.Command("config unset", "broker", node, config.CordonedLogDirs)
+}
+
 // describeDrained says how to decommission a running node that is cordoned and has no replicas.
-func (n *NodeStatus) describeDrained() string {
+func (n *NodeStatus) describeDrained() advice.Step {
 	if n.voter {
-		return fmt.Sprintf("node %d is drained but still votes; before you stop it, check the quorum: chronik cluster "+
-			"status --without %[1]d", n.ID)
+		return advice.Command("cluster status").Flag("--without", n.ID).
+			Because("node %d is drained but still votes; before you stop it, check the quorum", n.ID)
 	}
-	return fmt.Sprintf("node %d is drained and does not vote; to decommission it, stop it and run: chronik cluster "+
-		"remove-node %[1]d", n.ID)
+	return advice.Command("cluster remove-node", n.ID).
+		Because("node %d is drained and does not vote; to decommission it, stop it and run", n.ID)
 }
 
 // Cells returns the node as a row of a table: ID, address, role, reachable, leaders, in sync, and metadata lag.
@@ -209,6 +250,9 @@ func (n *NodeStatus) Cells() []string {
 	inSync := fmt.Sprintf("%d of %d", n.InSync, n.Replicas)
 	if n.Role != roleDown && !n.Reachable && !n.running {
 		inSync = "unknown" // the metadata has not caught up with a failure, or cannot
+	}
+	if n.ControllerOnly {
+		return []string{strconv.Itoa(int(n.ID)), "-", n.Role, "-", "-", "-", lag}
 	}
 	return []string{
 		strconv.Itoa(int(n.ID)), cmp.Or(n.Address, "-"), n.Role,

@@ -47,6 +47,7 @@ type stopQuestion struct {
 	partitions []partitionState // those that have a replica on a stopping node, sorted
 	unusable   map[replicaID]bool
 	obstacles  []string
+	isKafka    bool
 }
 
 // stopNode is the present state of a node.
@@ -125,9 +126,11 @@ func (q *stopQuestion) decide() (a *StopAssessment, harmed []*partitionState) {
 		case slices.Contains(q.except, p.Topic):
 			a.Excepted = append(a.Excepted, p.TopicPartition)
 		case after == noService:
-			a.Offline, harmed = append(a.Offline, p.TopicPartition), append(harmed, p)
+			a.Offline = append(a.Offline, p.TopicPartition)
+			harmed = append(harmed, p)
 		default:
-			a.Rejecting, harmed = append(a.Rejecting, p.TopicPartition), append(harmed, p)
+			a.Rejecting = append(a.Rejecting, p.TopicPartition)
+			harmed = append(harmed, p)
 		}
 	}
 	if leastSpare != math.MaxInt {
@@ -140,7 +143,8 @@ func (q *stopQuestion) decide() (a *StopAssessment, harmed []*partitionState) {
 				left++
 			}
 		}
-		a.Voters, a.VotersLeft = &q.voters, &left
+		a.Voters = &q.voters
+		a.VotersLeft = &left
 	}
 	a.Safe = len(harmed) == 0 && len(a.Obstacles) == 0 && a.keepsMajority()
 	return a, harmed

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -19,19 +20,16 @@ func (q *stopQuestion) hasTooFewReplicas(p *partitionState) bool {
 	return len(q.remaining(p.Replicas)) < p.RequiredISR()
 }
 
-// command returns the command line that asks the question again, and also accepts the outage of more topics.
-func (q *stopQuestion) command(except ...string) string {
-	line := "chronik cluster status --without " + kafkatext.JoinIDs(q.stopping)
-	if all := slices.Concat(q.except, except); len(all) > 0 {
-		line += " --except " + strings.Join(all, ",")
-	}
-	return line
+// command returns the command that asks the question again, and also accepts the outage of more topics.
+func (q *stopQuestion) command(except ...string) advice.Step {
+	return advice.Command("cluster status").Flag("--without", kafkatext.JoinIDs(q.stopping)).
+		OptionalFlag("--except", strings.Join(slices.Concat(q.except, except), ","))
 }
 
 // advise returns the steps that make the stop safe. bytesBehind tells how far a replica lags.
 func (q *stopQuestion) advise(
 	a *StopAssessment, harmed []*partitionState, bytesBehind func(*partitionState, int32) int64,
-) (steps []string) {
+) (steps []advice.Step) {
 	needed := map[int32]int64{} // the nodes that must recover, with the bytes that they lack
 	var tooFew []*partitionState
 	for _, p := range harmed {
@@ -53,14 +51,14 @@ func (q *stopQuestion) advise(
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(needed)) {
-		steps = append(steps, fmt.Sprintf("%s: %s --wait 10m", q.describeRecovery(id, needed[id]), q.command()))
+		steps = append(steps, q.command().Flag("--wait", "10m").Because("%s", q.describeRecovery(id, needed[id])))
 	}
 	return append(steps, q.adviseTooFewReplicas(tooFew)...)
 }
 
 // adviseQuorum adds the nodes whose recovery would keep a majority to needed. If there are none, it returns the step to
 // take instead.
-func (q *stopQuestion) adviseQuorum(needed map[int32]int64) []string {
+func (q *stopQuestion) adviseQuorum(needed map[int32]int64) []advice.Step {
 	var voters, learners []int32
 	for _, id := range q.remaining(slices.Sorted(maps.Keys(q.nodes))) {
 		if q.nodes[id].voter {
@@ -77,15 +75,23 @@ func (q *stopQuestion) adviseQuorum(needed map[int32]int64) []string {
 			}
 		}
 		return nil
+	case q.isKafka && len(q.stopping) == 1:
+		// Kafka neither transfers the vote to an observer nor grows its quorum by itself.
+		return []advice.Step{advice.Manual("plan for an outage, or add controllers to the quorum first")}
+	case q.isKafka:
+		return []advice.Step{advice.Manual("stop fewer nodes at a time")}
 	case q.voters == 1 && len(learners) > 0 && q.nodes[learners[0]].isDependable():
-		return []string{fmt.Sprintf("make node %d the voter: chronik cluster transfer-leader %[1]d", learners[0])}
+		return []advice.Step{
+			advice.Command("cluster transfer-leader", learners[0]).Because("make node %d the voter", learners[0]),
+		}
 	case q.voters == 1 && len(learners) > 0:
 		needed[learners[0]] += 0
 		return nil
 	case len(q.stopping) > 1:
-		return []string{"stop fewer nodes at a time"}
+		return []advice.Step{advice.Manual("stop fewer nodes at a time")}
 	}
-	return []string{"plan for an outage, or grow the cluster to three nodes first: chronik cluster add-node --help"}
+	return []advice.Step{advice.Command("cluster add-node").Switch("--help").
+		Because("plan for an outage, or grow the cluster to three nodes first")}
 }
 
 // describeRecovery says what must happen before a node can take over.
@@ -104,7 +110,7 @@ func (q *stopQuestion) describeRecovery(id int32, bytesBehind int64) string {
 }
 
 // adviseTooFewReplicas returns the steps for partitions whose outage no waiting can avoid.
-func (q *stopQuestion) adviseTooFewReplicas(partitions []*partitionState) (steps []string) {
+func (q *stopQuestion) adviseTooFewReplicas(partitions []*partitionState) (steps []advice.Step) {
 	var topics []string
 	factors := map[string]int{} // the replication factor with which any placement tolerates the stop
 	for _, p := range partitions {
@@ -124,15 +130,15 @@ func (q *stopQuestion) adviseTooFewReplicas(partitions []*partitionState) (steps
 	}
 	for _, topic := range topics[:min(len(topics), maxExplained)] {
 		if factors[topic] <= dependable {
-			steps = append(steps, fmt.Sprintf("add replicas to %s: chronik partition reassign plan --topic %[1]s "+
-				"--replicas %d --out plan.json", topic, factors[topic]))
+			steps = append(steps, advice.Command("partition reassign plan").Flag("--topic", topic).
+				Flag("--replicas", factors[topic]).Flag("--out", "plan.json").Because("add replicas to %s", topic))
 		}
 	}
-	accept := "accept the outage: " + q.command(topics...)
+	accept := "accept the outage"
 	if len(steps) > 0 {
 		accept = "or " + accept
 	}
-	return append(steps, accept)
+	return append(steps, q.command(topics...).Because("%s", accept))
 }
 
 // explain says why the first few partitions of each kind would be harmed.

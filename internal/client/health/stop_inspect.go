@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/exit"
 )
@@ -28,14 +29,17 @@ func (in *Inspector) AssessStop(targets, except []string) (*StopAssessment, erro
 		return nil, err
 	}
 	st := in.assess(sv)
-	q := &stopQuestion{except: except, nodes: map[int32]stopNode{}, unusable: map[replicaID]bool{}}
+	q := &stopQuestion{
+		except: except, nodes: map[int32]stopNode{}, unusable: map[replicaID]bool{}, isKafka: st.isKafka,
+	}
 	if q.stopping, err = st.resolveTargets(targets); err != nil {
 		return nil, err
 	}
 	for _, topic := range except {
 		if !sv.meta.Topics.Has(topic) {
 			return nil, exit.Errorf(exit.NotFound,
-				"--except: there is no topic %q; 'chronik topic list --internal' lists all topics", topic)
+				"--except: there is no topic %q; %s lists all topics", topic,
+				st.scope.Command("topic list").Switch("--internal").Quoted())
 		}
 	}
 	q.addNodes(st, sv)
@@ -59,16 +63,16 @@ func (in *Inspector) AssessStop(targets, except []string) (*StopAssessment, erro
 	})
 	q.obstacles = append(q.obstacles, describeConditions(blocking)...)
 	a, harmed := q.decide()
-	a.Next = append(conditionSteps(blocking), q.advise(a, harmed, logs.bytesBehind)...)
+	steps := append(conditionSteps(blocking), q.advise(a, harmed, logs.bytesBehind)...)
 	switch {
 	case a.Safe:
 	case st.Controller < 0:
-		a.Next = append(conditionSteps(blocking), "restore the quorum first: chronik cluster status")
-	case len(a.Next) == 0:
-		a.Next = q.adviseUnknown(st.Unreachable)
+		steps = append(conditionSteps(blocking), advice.Command("cluster status").Because("restore the quorum first"))
+	case len(steps) == 0:
+		steps = q.adviseUnknown(st.Unreachable)
 	}
 	if !a.Safe {
-		a.Next = append(a.Next, adviseListeningNodes(in.ctx, st.Nodes, fencedDialTimeout)...)
+		steps = append(steps, adviseListeningNodes(in.ctx, st.Nodes, fencedDialTimeout)...)
 	}
 	a.explanations = q.explain(harmed, logs.countRecords)
 	var awaited []kafkatext.TopicPartition
@@ -78,8 +82,10 @@ func (in *Inspector) AssessStop(targets, except []string) (*StopAssessment, erro
 		}
 	}
 	if throttled := in.findThrottled(st, sv, awaited); len(throttled) > 0 {
-		a.explanations, a.Next = append(a.explanations, describeThrottled(throttled)...), append(a.Next, throttleStep)
+		a.explanations = append(a.explanations, describeThrottled(throttled)...)
+		steps = append(steps, throttleStep)
 	}
+	a.Next = appendSteps(a.Next, st.scope, steps...)
 	return a, nil
 }
 
@@ -95,15 +101,17 @@ func whyUnknown(denied bool, permission string) string {
 }
 
 // adviseUnknown returns the steps for a stop that is unsafe only because some facts are unknown.
-func (q *stopQuestion) adviseUnknown(unreachable []int32) (steps []string) {
+func (q *stopQuestion) adviseUnknown(unreachable []int32) (steps []advice.Step) {
 	for _, id := range unreachable {
-		steps = append(steps, fmt.Sprintf("check why node %d does not respond, and ask again", id))
+		steps = append(steps, advice.Manual("check why node %d does not respond, and ask again", id))
 	}
 	if slices.ContainsFunc(q.obstacles, func(o string) bool { return strings.Contains(o, needsPermission) }) {
-		steps = append(steps, "grant any permission that is missing ('chronik acl allow --help'), and ask again")
+		steps = append(steps, advice.Manual("grant any permission that is missing (%s), and ask again",
+			advice.Command("acl allow").Switch("--help").Quoted()))
 	}
 	if len(steps) == 0 {
-		return []string{"ask again with a longer --timeout; 'chronik cluster status' shows the state of each node"}
+		return []advice.Step{advice.Command("cluster status").
+			Because("ask again with a longer --timeout, or check the state of each node")}
 	}
 	return steps
 }
@@ -126,7 +134,8 @@ func (st *Status) resolveTargets(targets []string) ([]int32, error) {
 		}
 		if len(ids) == before {
 			return nil, exit.Errorf(exit.NotFound,
-				"there is no node or rack %q; 'chronik cluster describe' lists the nodes with their racks", target)
+				"there is no node or rack %q; %s lists the nodes with their racks", target,
+				st.scope.Command("cluster describe").Quoted())
 		}
 	}
 	slices.Sort(ids)
@@ -137,11 +146,12 @@ func (st *Status) resolveTargets(targets []string) ([]int32, error) {
 func (q *stopQuestion) addNodes(st *Status, sv *survey) {
 	for _, n := range st.Nodes {
 		node := stopNode{
-			unfenced: n.Role != roleDown, reachable: n.Reachable, diskFull: slices.Contains(st.FullDisks, n.ID),
+			unfenced:  n.Role != roleDown && !n.ControllerOnly,
+			reachable: n.Reachable, diskFull: slices.Contains(st.FullDisks, n.ID),
 		}
 		if sv.quorum != nil {
 			node.voter = sv.quorum.members[n.ID].voter
-			node.controllerOnly = n.lacksListener && sv.quorum.isInContact(n.ID)
+			node.controllerOnly = (n.lacksListener || n.ControllerOnly) && sv.quorum.isInContact(n.ID)
 		}
 		// A broker without this listener may be serving the clients of another one.
 		node.unfenced = node.unfenced || n.lacksListener

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/broker/operation"
 )
 
 // survey holds the responses from which a Status is built.
@@ -24,6 +25,8 @@ type survey struct {
 	// unprivileged means that the requests that need permissions on the cluster are not sent, or only those that need
 	// Describe.
 	unprivileged, describeOnly bool
+	// isChronik means that a broker is known to be a chronik node. Otherwise the cluster is treated as Apache Kafka.
+	isChronik bool
 }
 
 // brokerReport holds the responses of one broker.
@@ -37,6 +40,10 @@ type brokerReport struct {
 	cordoned bool
 	// noResponse means that the request for the problems got no response, as opposed to being denied.
 	noResponse bool
+	// quorumSilent means the same for the request for the quorum.
+	quorumSilent bool
+	isChronik    bool
+	disks        []condition.Disk
 }
 
 // takeSurvey queries all brokers concurrently. Only the first metadata request must succeed.
@@ -70,11 +77,18 @@ func (in *Inspector) probeNewBrokers(sv *survey) (added []int32) {
 	for _, b := range sv.meta.Brokers {
 		if sv.brokers[b.NodeID] == nil {
 			report := &brokerReport{}
-			sv.brokers[b.NodeID], added = report, append(added, b.NodeID)
-			wg.Go(func() { _, report.reachable = in.KafkaVersion(b.NodeID) })
+			sv.brokers[b.NodeID] = report
+			added = append(added, b.NodeID)
+			wg.Go(func() {
+				if versions := in.apiVersions(b.NodeID); versions != nil {
+					report.reachable = true
+					report.isChronik = versions.HasKey(operation.Key)
+				}
+			})
 		}
 	}
 	wg.Wait()
+	sv.noteProduct()
 	return added
 }
 
@@ -87,7 +101,8 @@ func (in *Inspector) queryBrokers(sv *survey) {
 	sv.quorum = nil
 	for _, id := range reachable {
 		if q := sv.brokers[id].quorum; q != nil && (sv.quorum == nil || q.isBetterThan(sv.quorum)) {
-			sv.quorum, source = q, id
+			sv.quorum = q
+			source = id
 		}
 	}
 	if source >= 0 {
@@ -107,7 +122,8 @@ func (in *Inspector) collectReports(sv *survey, ids []int32) {
 	for _, id := range ids {
 		report := sv.brokers[id]
 		wg.Go(func() {
-			*report = brokerReport{reachable: true, quorum: in.describeQuorum(id)}
+			*report = brokerReport{reachable: true, isChronik: report.isChronik}
+			report.quorum, report.quorumSilent = in.describeQuorum(id)
 			dirs := in.LogDirs(id)
 			report.noResponse = dirs == nil
 			// Before version 3, a denied request has no error code, only no directories.
@@ -118,7 +134,14 @@ func (in *Inspector) collectReports(sv *survey, ids []int32) {
 			report.problems = &problems
 			isUsable := func(d kmsg.DescribeLogDirsResponseDir) bool { return !d.IsCordoned }
 			report.cordoned = !slices.ContainsFunc(dirs.Dirs, isUsable)
-			report.diskFull = problems.DiskFull != "" || (!sv.describeOnly && in.isDiskFull(id, dirs))
+			report.diskFull = problems.DiskFull != ""
+			for _, d := range dirs.Dirs {
+				disk := condition.Disk{Path: d.Dir, Free: d.UsableBytes, Total: d.TotalBytes}
+				report.disks = append(report.disks, disk)
+			}
+			if !sv.describeOnly {
+				in.addDiskReserve(id, report)
+			}
 			// A learner keeps naming the last leader that it knew.
 			if report.quorum != nil && condition.Has(problems.Conditions, condition.NoQuorum) {
 				report.quorum.leader = -1
@@ -126,6 +149,14 @@ func (in *Inspector) collectReports(sv *survey, ids []int32) {
 		})
 	}
 	wg.Wait()
+	sv.noteProduct()
+}
+
+// noteProduct sets isChronik if a report says so.
+func (sv *survey) noteProduct() {
+	for _, report := range sv.brokers {
+		sv.isChronik = sv.isChronik || report.isChronik
+	}
 }
 
 // Times for settleUnreachable. The active controller fences a node that has failed when its lease has expired.

@@ -8,15 +8,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 
-// RemoveThrottleCommand removes all replication throttles, and cancels nothing.
-const RemoveThrottleCommand = "chronik partition reassign cancel --throttle-only"
+// RemoveThrottleStep removes all replication throttles, and cancels nothing.
+var RemoveThrottleStep = advice.Command("partition reassign cancel").Switch("--throttle-only")
 
-const throttleStep = "if the throttled replicas catch up too slowly, or producers write faster than the rate, " +
-	"remove the throttle: " + RemoveThrottleCommand
+var throttleStep = RemoveThrottleStep.Because(
+	"if the throttled replicas catch up too slowly, or producers write faster than the rate, remove the throttle")
 
 // ThrottledPartition is an under-replicated partition with a replica that a replication throttle slows down.
 type ThrottledPartition struct {
@@ -79,7 +80,8 @@ func (in *Inspector) fetchSettings(
 		values := map[string]string{}
 		for _, c := range r.Configs {
 			if value := kafkatext.OrEmpty(c.Value); value != "" && c.Source != kmsg.ConfigSourceDefaultConfig {
-				values[c.Name], all[r.ResourceName] = value, values
+				values[c.Name] = value
+				all[r.ResourceName] = values
 			}
 		}
 	}
@@ -113,7 +115,8 @@ func describeThrottled(all []ThrottledPartition) []string {
 	var names []kafkatext.TopicPartition
 	lowest := all[0].Rate
 	for _, p := range all {
-		names, lowest = append(names, p.TopicPartition), min(lowest, p.Rate)
+		names = append(names, p.TopicPartition)
+		lowest = min(lowest, p.Rate)
 	}
 	return []string{fmt.Sprintf("throttled: %s: %s; the lowest replication rate is %s/s",
 		humanize.Count(len(all), "partition"), kafkatext.FirstFew(names, 3), humanize.Size(lowest))}

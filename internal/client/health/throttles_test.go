@@ -42,5 +42,5 @@ func TestThrottleAdvice(t *testing.T) {
 	p := kafkatext.TopicPartition{Topic: "t"}
 	st := Status{UnderReplicated: []kafkatext.TopicPartition{p}, Throttled: []ThrottledPartition{{p, 1024}}}
 	st.advise(&kadm.Metadata{})
-	checkAdvice(t, "throttled", st.Next, []string{RemoveThrottleCommand})
+	checkAdvice(t, "throttled", st.Next, []string{RemoveThrottleStep.Line()})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -64,7 +65,8 @@ func (in *Inspector) TopicView() (*TopicView, error) {
 // Health returns the health of a topic.
 func (v *TopicView) Health(d kadm.TopicDetail) TopicHealth {
 	h := countPartitions(d, v.partitions)
-	h.Stale, h.Conditions = v.status.Controller < 0, v.kinds[d.Topic]
+	h.Stale = v.status.Controller < 0
+	h.Conditions = v.kinds[d.Topic]
 	if v.status.sharesAddresses {
 		h.Conditions = append(slices.Clip(h.Conditions), condition.AddressDuplicate)
 	}
@@ -131,13 +133,15 @@ type TopicProblems struct {
 	Unreachable     []int32               `json:"brokers_silent,omitempty"`
 	Conditions      []condition.Condition `json:"conditions,omitempty"`
 	Stale           bool                  `json:"stale,omitempty"` // there is no active controller
+
+	scope advice.Scope
 }
 
 // Problems returns the problems that concern the given topics or the whole cluster.
 func (v *TopicView) Problems(topics kadm.TopicDetails) TopicProblems {
 	st := v.status
 	return TopicProblems{
-		Unreachable: st.Unreachable, Stale: st.Controller < 0,
+		Unreachable: st.Unreachable, Stale: st.Controller < 0, scope: st.scope,
 		OfflineReplicas: slices.DeleteFunc(slices.Clone(st.OfflineReplicas), func(r OfflineReplica) bool {
 			return !topics.Has(r.Topic)
 		}),
@@ -164,8 +168,8 @@ func (p TopicProblems) Lines() []string {
 	writeOfflineReplicas(w, p.OfflineReplicas)
 	steps := conditionSteps(shown)
 	if p.Stale || len(p.Unreachable) > 0 {
-		steps = append(steps, "chronik cluster status")
+		steps = append(steps, advice.Command("cluster status"))
 	}
-	w.addAll("next: ", steps)
+	w.addAll("next: ", appendSteps(nil, p.scope, steps...))
 	return w.lines
 }

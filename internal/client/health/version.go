@@ -9,15 +9,24 @@ import (
 // KafkaVersion sends ApiVersions to a broker and returns the Apache Kafka release that matches the response. It also
 // reports whether the broker responded.
 func (in *Inspector) KafkaVersion(id int32) (release string, answers bool) {
+	versions := in.apiVersions(id)
+	if versions == nil {
+		return "", false
+	}
+	return matchingRelease(versions), true
+}
+
+// apiVersions returns the APIs that a broker supports, or nil if it does not respond.
+func (in *Inspector) apiVersions(id int32) *kversion.Versions {
 	req := kmsg.NewPtrApiVersionsRequest()
 	software := in.client.OptValues(kgo.SoftwareNameAndVersion)
 	req.ClientSoftwareName, _ = software[0].(string)
 	req.ClientSoftwareVersion, _ = software[1].(string)
 	versions := ask[*kmsg.ApiVersionsResponse](in, id, req)
 	if versions == nil {
-		return "", false
+		return nil
 	}
-	return matchingRelease(kversion.FromApiVersionsResponse(versions)), true
+	return kversion.FromApiVersionsResponse(versions)
 }
 
 // matchingRelease returns the newest Apache Kafka release whose highest API versions the broker supports. APIs that the

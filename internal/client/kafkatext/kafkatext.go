@@ -55,7 +55,8 @@ func Nodes(ids []int32) (phrase, pronoun string) {
 func ParseNodeID(text string) (int32, error) {
 	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
 	if err != nil || n < 0 {
-		return 0, exit.Usagef("%q is not a node ID; 'chronik cluster status' lists the nodes", text)
+		return 0, exit.Usagef("%q is not a node ID; %s lists the nodes", text,
+			advice.Command("cluster status").Quoted())
 	}
 	return int32(n), nil
 }

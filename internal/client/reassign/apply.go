@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -47,8 +48,8 @@ func Apply(s *session.Session, st *State, plan Plan, rate Rate) (r Result, err e
 		if p := plan.Partitions[i]; c.Err == nil {
 			for _, node := range without(without(p.Replicas, st.original(p.name())), needNoWarning) {
 				needNoWarning = append(needNoWarning, node)
-				r.notef("node %d is down, so its new replicas wait until it is back; to cancel: chronik partition "+
-					"reassign cancel", node)
+				r.notef("node %d is down, so its new replicas wait until it is back; to cancel: %s", node,
+					s.Advice.Command("partition reassign cancel"))
 			}
 		}
 	}
@@ -58,7 +59,7 @@ func Apply(s *session.Session, st *State, plan Plan, rate Rate) (r Result, err e
 	if !r.Started() {
 		if th.requestAutoRemoval(s) != nil {
 			r.notef("the throttle is still set; if no reassignment is in progress, remove it: %s",
-				removeThrottleCommand)
+				health.RemoveThrottleStep.In(s.Advice))
 		}
 		return r, err
 	}
@@ -70,7 +71,7 @@ func Apply(s *session.Session, st *State, plan Plan, rate Rate) (r Result, err e
 	// Apache Kafka has no automatic removal, so there the user must remove the throttle.
 	if th.requestAutoRemoval(s) != nil {
 		r.notef("throttled to %s per node; when the reassignment is over, remove the throttle: %s", &rate,
-			removeThrottleCommand)
+			health.RemoveThrottleStep.In(s.Advice))
 	} else {
 		r.notef("throttled to %s per node; the throttle is removed when the reassignment is over", &rate)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -61,7 +62,7 @@ func Cancel(s *session.Session, set kadm.TopicsSet) (result Result, err error) {
 	}
 	if listErr != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("no throttle was removed: %v; to check the result: %s",
-			listErr, "chronik partition reassign status"))
+			listErr, s.Advice.Command("partition reassign status")))
 	}
 	// The advice is optional: `partition reassign status` repeats it, or reports the error.
 	progress, _ := ReadProgress(s, pending)
@@ -77,7 +78,7 @@ func Cancel(s *session.Session, set kadm.TopicsSet) (result Result, err error) {
 	})
 	if removeErr != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("a throttle may be left: %v; to remove it: %s",
-			s.TranslateError(removeErr), removeThrottleCommand))
+			s.TranslateError(removeErr), health.RemoveThrottleStep.In(s.Advice)))
 	}
 	return result, err
 }

@@ -24,11 +24,6 @@ func Cordon(s *session.Session, running []int32, node int32) error {
 	return alterNode(s, running, node, settings{config.CordonedLogDirs: "*"}, false)
 }
 
-// UncordonCommand returns the command that lets a node get new replicas again.
-func UncordonCommand(node int32) string {
-	return fmt.Sprintf("chronik config unset broker %d %s", node, config.CordonedLogDirs)
-}
-
 // alterNode changes the dynamic settings of a node. If the node is down, another one gets the request, which chronik
 // accepts and Apache Kafka rejects.
 func alterNode(s *session.Session, running []int32, node int32, change settings, validateOnly bool) error {

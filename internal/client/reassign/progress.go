@@ -11,8 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
@@ -31,6 +34,9 @@ type Progress struct {
 	Throttle *int64 `json:"throttle,omitempty"`
 	Reason   string `json:"reason,omitempty"` // why it cannot finish
 	Next     string `json:"next,omitempty"`
+
+	step  nextStep
+	scope advice.Scope
 }
 
 // rateID identifies the rate of one node as a leader or as a follower.
@@ -41,6 +47,7 @@ type rateID struct {
 
 // observation is what the nodes report about the reassignments in progress.
 type observation struct {
+	scope      advice.Scope
 	meta       kadm.Metadata
 	registered []int32 // nil if unknown
 	problems   map[int32]kafka.NodeProblems
@@ -65,7 +72,8 @@ func ReadProgress(s *session.Session, moves []Ongoing) ([]Progress, error) {
 	}
 	dirs, sampledAt := describeLogDirs(s, meta.Brokers.NodeIDs(), set), time.Now()
 	o := &observation{
-		meta: meta, registered: registeredNodes(s), problems: map[int32]kafka.NodeProblems{}, stored: dirs.replicas(),
+		scope: s.Advice,
+		meta:  meta, registered: registeredNodes(s), problems: map[int32]kafka.NodeProblems{}, stored: dirs.replicas(),
 	}
 	for node, resp := range dirs {
 		o.problems[node] = kafka.ParseNodeProblems(resp)
@@ -149,16 +157,20 @@ func (o *observation) measureDemand(moves []Ongoing, later map[session.ReplicaID
 }
 
 func (o *observation) progressOf(m Ongoing) Progress {
-	progress, p := Progress{Ongoing: m}, o.partition(m)
+	progress := Progress{Ongoing: m}
+	p := o.partition(m)
 	if leader, known := o.stored[m.replicaOn(p.Leader)]; known {
-		total, copied := leader.size*int64(len(m.Adding)), int64(0)
+		total := leader.size * int64(len(m.Adding))
+		copied := int64(0)
 		for _, node := range m.Adding {
 			replica, reported := o.stored[m.replicaOn(node)]
 			// A node that responds without the replica has not created it yet.
 			_, responds := o.problems[node]
-			copied, known = copied+min(replica.size, leader.size), known && (reported || responds)
+			copied += min(replica.size, leader.size)
+			known = known && (reported || responds)
 		}
-		if progress.TotalBytes = &total; known {
+		progress.TotalBytes = &total
+		if known {
 			progress.CopiedBytes = &copied
 		}
 	}
@@ -167,23 +179,28 @@ func (o *observation) progressOf(m Ongoing) Progress {
 			progress.Throttle = &rate
 		}
 	}
-	progress.Reason, progress.Next = o.findObstacle(m)
+	progress.Reason, progress.step = o.findObstacle(m)
+	progress.scope = o.scope
+	if progress.step != nil {
+		progress.Next = progress.step(nil).In(o.scope).String()
+	}
 	return progress
 }
 
-const (
-	cancelStep  = "cancel the reassignment: chronik partition reassign cancel"
-	planCommand = "chronik partition reassign plan --out plan.json"
-)
+// nextStep returns the step for an obstacle that the named partitions have. Without names, it is for all reassignments.
+type nextStep func(partitions []string) advice.Step
+
+func always(step advice.Step) nextStep { return func([]string) advice.Step { return step } }
 
 // findObstacle returns why a reassignment cannot finish, and the next step. Both are empty if no reason is known.
-func (o *observation) findObstacle(m Ongoing) (reason, next string) {
+func (o *observation) findObstacle(m Ongoing) (reason string, next nextStep) {
 	p, known := o.meta.Topics[m.Topic].Partitions[m.Partition]
 	if !known {
-		return "", ""
+		return "", nil
 	}
 	if p.Leader < 0 {
-		return "there is no leader to copy from", "chronik cluster status"
+		return condition.ReassignmentObstacle{Cause: condition.NoSource}.String(),
+			always(advice.Command("cluster status"))
 	}
 	awaited := without(m.Adding, slices.Concat(p.ISR, m.Removing))
 	consequence := ""
@@ -203,35 +220,33 @@ func (o *observation) findObstacle(m Ongoing) (reason, next string) {
 		}
 	}
 	if m.isCanceled() {
-		return "", "" // the new replicas do not have to catch up
+		return "", nil // the new replicas do not have to catch up
 	}
 	for _, id := range o.ratesOf(m) {
 		if rate := o.rates[id]; o.demand[id] >= float64(rate) {
 			return fmt.Sprintf("node %d is throttled to %s/s, and producers add %s/s to what it must copy", id.node,
 					humanize.Size(rate), humanize.Size(int64(o.demand[id]))),
-				"apply the plan again with a higher --throttle, or remove the throttle: " + removeThrottleCommand
+				always(health.RemoveThrottleStep.
+					Because("apply the plan again with a higher --throttle, or remove the throttle"))
 		}
 	}
-	return "", ""
+	return "", nil
 }
 
 // findNodeObstacle is findObstacle for one replica that is not in sync.
-func (o *observation) findNodeObstacle(m Ongoing, node int32) (reason, next string) {
+func (o *observation) findNodeObstacle(m Ongoing, node int32) (reason string, next nextStep) {
 	problems := o.problems[node]
-	ifRemoved, ifDown, ifFull := "apply another plan, or "+cancelStep, ", or "+cancelStep, ", or "+cancelStep
-	if m.isCanceled() {
-		// Another cancellation would change nothing.
-		ifRemoved = fmt.Sprintf("reassign the replicas of node %d: %s", node, planCommand)
-		ifDown, ifFull = ", or, if it is permanently lost, "+ifRemoved, ""
+	because := func(cause condition.StallCause) (string, nextStep) {
+		obstacle := condition.ReassignmentObstacle{Cause: cause, Node: node, Canceled: m.isCanceled()}
+		return obstacle.String(), obstacle.Next
 	}
 	switch {
 	case o.registered != nil && !slices.Contains(o.registered, node):
-		return fmt.Sprintf("node %d was removed from the cluster", node), ifRemoved
+		return because(condition.TargetRemoved)
 	case !slices.Contains(o.meta.Brokers.NodeIDs(), node):
-		return fmt.Sprintf("node %d is down", node), fmt.Sprintf("start node %d%s", node, ifDown)
+		return because(condition.TargetDown)
 	case problems.DiskFull != "":
-		return fmt.Sprintf("the disk of node %d is full", node),
-			fmt.Sprintf("free disk space on node %d%s", node, ifFull)
+		return because(condition.TargetFull)
 	}
 	unavailable := slices.Clone(problems.Offline)
 	for _, b := range problems.Blocked {
@@ -239,10 +254,11 @@ func (o *observation) findNodeObstacle(m Ongoing, node int32) (reason, next stri
 	}
 	for _, r := range unavailable {
 		if r.Topic == m.Topic && r.Partition == m.Partition {
-			return fmt.Sprintf("the replica on node %d cannot catch up: %s", node, r.Reason), "chronik cluster status"
+			return fmt.Sprintf("the replica on node %d cannot catch up: %s", node, r.Reason),
+				always(advice.Command("cluster status"))
 		}
 	}
-	return "", ""
+	return "", nil
 }
 
 // Advice returns one line for each reason why reassignments cannot finish, each followed by its next step.
@@ -258,15 +274,16 @@ func Advice(all []Progress) (lines []string) {
 		}
 	}
 	for _, p := range first {
-		partitions, next := stuck[p.Reason], p.Next
+		partitions := stuck[p.Reason]
+		var names []string
 		// Without arguments, the command would also cancel the reassignments that do make progress.
-		if strings.HasSuffix(next, cancelStep) && len(partitions) < len(all) {
+		if len(partitions) < len(all) {
 			for _, name := range partitions {
-				next += " " + name.String()
+				names = append(names, name.String())
 			}
 		}
 		lines = append(lines, fmt.Sprintf("%s cannot finish: %s", kafkatext.FirstFew(partitions, 5), p.Reason),
-			"next: "+next)
+			"next: "+p.step(names).In(p.scope).String())
 	}
 	return lines
 }
@@ -288,6 +305,6 @@ func LeftoverThrottles(s *session.Session) (lines []string) {
 	return []string{
 		fmt.Sprintf("still throttled: %s: %s", humanize.Count(len(throttled), "topic"),
 			humanize.FirstFew(slices.Sorted(maps.Keys(throttled)), 10)),
-		"next: " + removeThrottleCommand,
+		"next: " + health.RemoveThrottleStep.In(s.Advice).String(),
 	}
 }

@@ -211,3 +211,9 @@ func registeredNodes(s *session.Session) (nodes []int32) {
 	}
 	return nodes
 }
+
+// MayBeRegistered reports whether a node is registered as a broker, or the cluster does not tell.
+func MayBeRegistered(s *session.Session, node int32) bool {
+	registered := registeredNodes(s)
+	return registered == nil || slices.Contains(registered, node)
+}

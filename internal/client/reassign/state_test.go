@@ -118,7 +118,7 @@ func TestAdviceAfterCancel(t *testing.T) {
 	}}, m)
 	p := (&observation{meta: st.Metadata}).progressOf(m)
 	if !strings.HasPrefix(p.Reason, "node 4 is down") || !strings.HasPrefix(p.Next, "start node 4") ||
-		!strings.HasSuffix(p.Next, planCommand) {
+		!strings.HasSuffix(p.Next, "chronik partition reassign plan --out plan.json") {
 		t.Errorf("reason %q, next %q", p.Reason, p.Next)
 	}
 }

@@ -11,13 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 )
-
-const removeThrottleCommand = health.RemoveThrottleCommand
 
 // Rate is the value of --throttle, in bytes per second. 0 means that the flag was not given.
 type Rate int64

@@ -85,8 +85,8 @@ func (s *Session) DiagnoseTopic(topic, down string, writes bool) error {
 	}
 	inTopic := func(p kafkatext.TopicPartition) bool { return p.Topic == topic }
 	if i := slices.IndexFunc(st.Offline, inTopic); i >= 0 {
-		return exit.Errorf(exit.Failed, "%s has no leader; run 'chronik cluster status' for the next steps",
-			st.Offline[i])
+		return exit.Errorf(exit.Failed, "%s has no leader; run %s for the next steps", st.Offline[i],
+			s.Quoted("cluster status"))
 	}
 	for _, c := range st.Conditions {
 		if c.Kind == condition.CoordinatorFailed && slices.Contains(c.Topics, topic) && c.Next != "" {
@@ -103,7 +103,7 @@ func (s *Session) DiagnoseTopic(topic, down string, writes bool) error {
 	}
 	if i := slices.IndexFunc(st.UnderMinISR, inTopic); i >= 0 {
 		return exit.Errorf(exit.Failed, "the ISR of %s is below min.insync.replicas, so acks=all writes "+
-			"fail; run 'chronik cluster status' for the next steps", st.UnderMinISR[i])
+			"fail; run %s for the next steps", st.UnderMinISR[i], s.Quoted("cluster status"))
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/exit"
 )
@@ -22,9 +23,10 @@ import (
 // explainConnectError explains why no broker responded: nothing listens at the address, the listener rejected the
 // connection or is not a Kafka broker, or the request timed out.
 func (s *Session) explainConnectError(parent context.Context, err error) error {
-	next := "start a node with 'chronik serve', or specify a broker with --bootstrap HOST:PORT or " + dial.EnvBootstrap
+	next := fmt.Sprintf("start a node with %s, or specify a broker with --bootstrap HOST:PORT or %s", s.Quoted("serve"),
+		dial.EnvBootstrap)
 	if s.contextName != "" {
-		next = "the command uses context " + s.contextName + "; 'chronik context list' shows all contexts"
+		next = "the command uses context " + s.contextName + "; " + s.Quoted("context list") + " shows all contexts"
 	}
 	var opErr *net.OpError
 	rejection := s.Dialer.ExplainRejection(s.firstSeed(), err)
@@ -39,7 +41,8 @@ func (s *Session) explainConnectError(parent context.Context, err error) error {
 		return exit.Errorf(exit.Timeout,
 			"timed out waiting for %s, which accepts connections but does not respond; check its log, "+
 				"or raise --timeout; a restarted node responds only when a majority of its cluster "+
-				"is running: start the other nodes or, if their disks are lost, see chronik recover --help", s.Address)
+				"is running: start the other nodes or, if their disks are lost, see %s", s.Address,
+			advice.Command("recover").Switch("--help"))
 	}
 	if cause := s.Dialer.Explain(s.firstSeed(), err); cause != nil {
 		return cause
@@ -120,26 +123,27 @@ func (s *Session) TranslateError(err error) error {
 func (s *Session) nextStep(err error) string {
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
-		return "'chronik topic list' lists all topics"
+		return s.Quoted("topic list") + " lists all topics"
 	case errors.Is(err, kerr.GroupIDNotFound):
-		return "'chronik group list' lists all groups"
+		return s.Quoted("group list") + " lists all groups"
 	case errors.Is(err, kerr.LeaderNotAvailable), errors.Is(err, kerr.KafkaStorageError):
-		return "run 'chronik cluster status' for the next steps"
+		return "run " + s.Quoted("cluster status") + " for the next steps"
 	case errors.Is(err, kerr.TopicAlreadyExists):
-		return "'chronik topic describe' shows the topic; pass --if-not-exists to ignore this error"
+		return s.Quoted("topic describe") + " shows the topic; pass --if-not-exists to ignore this error"
 	case errors.Is(err, kerr.InvalidReplicationFactor):
-		return "'chronik cluster describe' lists the available brokers"
+		return s.Quoted("cluster describe") + " lists the available brokers"
 	case errors.Is(err, kerr.ThrottlingQuotaExceeded):
-		return "retry later, or raise the quota that 'chronik quota list' shows"
+		return "retry later, or raise the quota that " + s.Quoted("quota list") + " shows"
 	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID):
-		return "stop the group's consumers first; 'chronik group describe' lists them"
+		return "stop the group's consumers first; " + s.Quoted("group describe") + " lists them"
 	case errors.Is(err, kerr.InvalidTimestamp):
 		return "compare the clocks of this host and the broker; the topic's message.timestamp.after.max.ms and " +
-			"message.timestamp.before.max.ms limit the difference, and 'chronik topic alter' changes them"
+			"message.timestamp.before.max.ms limit the difference, and " + s.Quoted("topic alter") + " changes them"
 	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge):
-		return "the limit is the topic's max.message.bytes, which 'chronik topic alter' changes"
+		return "the limit is the topic's max.message.bytes, which " + s.Quoted("topic alter") + " changes"
 	case exit.Code(err) == exit.Unreachable, errors.Is(err, syscall.ECONNREFUSED):
-		return "'chronik cluster status' shows whether that broker is down or advertised.listeners is wrong"
+		return s.Quoted("cluster status") +
+			" shows whether that broker is down or advertised.listeners is wrong"
 	case exit.Code(err) == exit.Timeout:
 		return "check the broker's log, or raise --timeout"
 	}
@@ -155,9 +159,9 @@ func BrokerError(err error, message string) error {
 	}
 	var code *kerr.Error
 	if errors.As(err, &code) {
-		return &messageError{code: code, message: strings.TrimRight(message, ". \n")}
+		return &messageError{code: code, message: advice.Escape(strings.TrimRight(message, ". \n"))}
 	}
-	return fmt.Errorf("%w (%s)", err, message)
+	return fmt.Errorf("%w (%s)", err, advice.Escape(message))
 }
 
 // messageError is a Kafka error code with a specific message in place of the code's generic description.

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/acltext"
 )
 
@@ -54,12 +55,15 @@ func (s *Session) suggestACLs(err error, needs []Permission) string {
 			r.kind = acl.AnyResource
 		}
 		var commands []string
+		// An administrator has other credentials.
+		administrator := s.Advice
+		administrator.CommandConfig = ""
 		principal := s.Dialer.Principal(s.parent, s.Address)
 		for _, n := range needs {
 			if n.Operation == acl.Describe && acl.Operations(n.Resource.Kind)&(1<<s.Purpose) != 0 {
 				n.Operation = s.Purpose
 			}
-			command := acltext.AllowCommand(principal, n.Operation, n.Resource)
+			command := acltext.AllowCommand(principal, n.Operation, n.Resource).In(administrator).String()
 			if (n.Resource.Kind == r.kind || r.kind == acl.AnyResource) && !slices.Contains(commands, command) &&
 				len(commands) < maxSuggestedACLs {
 				commands = append(commands, command)
@@ -68,11 +72,12 @@ func (s *Session) suggestACLs(err error, needs []Permission) string {
 		if len(commands) > 0 {
 			return fmt.Sprintf("an administrator can grant access: %s", strings.Join(commands, "; "))
 		}
+		list := administrator.Command("acl list").Quoted()
 		if principal != "" {
-			return fmt.Sprintf("an administrator can check the ACLs of %s with 'chronik acl list'",
-				acltext.ParsePrincipal(principal))
+			return fmt.Sprintf("an administrator can check the ACLs of %s with %s",
+				advice.Escape(acltext.ParsePrincipal(principal)), list)
 		}
-		return "an administrator can check the ACLs with 'chronik acl list'"
+		return "an administrator can check the ACLs with " + list
 	}
 	return ""
 }

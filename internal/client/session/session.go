@@ -56,6 +56,11 @@ func (s *Session) Close() {
 	s.Client.Close()
 }
 
+// Quoted returns a command for this cluster, for use inside a sentence.
+func (s *Session) Quoted(command string, args ...any) string {
+	return s.Advice.Command(command, args...).Quoted()
+}
+
 // Inspector returns a health.Inspector that uses the session's client and timeout.
 func (s *Session) Inspector() *health.Inspector { return health.NewInspector(s.Ctx, s.Client, s.Admin) }
 
@@ -69,7 +74,7 @@ type Config struct {
 }
 
 // Open opens a session and checks that a broker responds, so that later errors are about the request and not about the
-// address.
+// address. The session's Scope is the one that ctx carries.
 func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 	seeds := strings.Split(c.Address, ",")
 	for i, seed := range seeds {

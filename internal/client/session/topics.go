@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/exit"
 )
@@ -32,13 +33,13 @@ func (s *Session) LookupTopics(names ...string) (kadm.TopicDetails, error) {
 
 // TopicNotFound returns the error for a topic that does not exist, with the most similar name if there is one.
 func (s *Session) TopicNotFound(name string) error {
-	next := "'chronik topic list' lists all topics"
+	next := s.Quoted("topic list") + " lists all topics"
 	if all, err := s.Admin.ListTopicsWithInternal(s.Ctx); err == nil {
 		// The client's metadata cache includes topics that were requested but do not exist.
 		delete(all, name)
 		if like := kafkatext.ClosestName(name, all.Names()); like != "" {
-			next = fmt.Sprintf("did you mean %s? 'chronik topic list' lists all topics", like)
+			next = fmt.Sprintf("did you mean %s? %s", like, next)
 		}
 	}
-	return exit.Errorf(exit.NotFound, "no topic %s at %s; %s", name, s.Address, next)
+	return exit.Errorf(exit.NotFound, "no topic %s at %s; %s", advice.Escape(name), s.Address, next)
 }

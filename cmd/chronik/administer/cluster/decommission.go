@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
@@ -25,7 +26,7 @@ import (
 
 func newDrainCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
-	var fewer bool
+	var fewer, dryRun bool
 	var throttle reassign.Rate
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
@@ -54,6 +55,9 @@ A rolling restart needs no drain: a node transfers leadership when it receives S
 				return err
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
+				if dryRun {
+					return previewDrain(a, s, node, fewer)
+				}
 				return drainNode(a, s, node, fewer, throttle)
 			})(cmd, args)
 		},
@@ -61,9 +65,24 @@ A rolling restart needs no drain: a node transfers leadership when it receives S
 	o.AddFlags(cmd)
 	cmd.Flags().BoolVar(&fewer, "fewer-replicas", false,
 		"reduce the replication factor of partitions for which too few nodes remain")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the reassignments without cordoning the node or starting them")
 	remote.ThrottleFlag(cmd.Flags(), &throttle)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
+}
+
+// previewDrain prints what drainNode would do.
+func previewDrain(a *output.App, s *session.Session, node int32, fewer bool) error {
+	_, plan, err := planDrain(s, node, fewer)
+	if err != nil {
+		return err
+	}
+	printStranded(a, s, node)
+	if err := remote.PreviewPlan(a, s, plan); err != nil {
+		return err
+	}
+	remote.Notef(a, "node %d would be cordoned", node)
+	return nil
 }
 
 // drainNode cordons a node, and starts the reassignment of all its replicas to the other usable nodes.
@@ -88,13 +107,13 @@ func drainNode(a *output.App, s *session.Session, node int32, fewer bool, thrott
 	_, err = remote.ApplyPlan(a, s, st, plan, throttle)
 	if cordonErr == nil {
 		remote.Notef(a, "node %d is cordoned and gets no new replicas; to use it again: %s", node,
-			reassign.UncordonCommand(node))
+			health.UncordonStep(node).In(s.Advice))
 	}
 	if err != nil {
 		return err
 	}
-	a.Hint("When 'chronik partition reassign status' exits with 0, stop node %d and unregister it: chronik cluster "+
-		"remove-node %[1]d", node)
+	a.Hint("When %s exits with 0, stop node %d and unregister it: %s", s.Quoted("partition reassign status"), node,
+		s.Advice.Command("cluster remove-node", node))
 	return nil
 }
 
@@ -113,7 +132,7 @@ func planDrain(s *session.Session, node int32, fewer bool) (st *reassign.State, 
 	if st, err = reassign.ReadState(s); err != nil {
 		return nil, plan, err
 	}
-	if err := checkNodeExists(&st.Metadata, node); err != nil {
+	if err := checkNodeExists(s, &st.Metadata, node); err != nil {
 		return nil, plan, err
 	}
 	others, cordoned := st.UsableNodes(s)
@@ -123,11 +142,12 @@ func planDrain(s *session.Session, node int32, fewer bool) (st *reassign.State, 
 	switch {
 	case len(cordoned) > 0 && len(others) == 0:
 		return nil, plan, output.Refusedf("all other running nodes are cordoned; to use node %d again: %s", cordoned[0],
-			reassign.UncordonCommand(cordoned[0]))
+			health.UncordonStep(cordoned[0]).In(s.Advice))
 	case len(others) == 0:
 		return nil, plan, output.Refusedf("node %d is the only running node: start another node first", node)
 	case len(cordoned) > 0:
-		remedy = fmt.Sprintf("use the cordoned node %d again (%s)", cordoned[0], reassign.UncordonCommand(cordoned[0]))
+		remedy = fmt.Sprintf("use the cordoned node %d again (%s)", cordoned[0],
+			health.UncordonStep(cordoned[0]).In(s.Advice))
 	}
 	targets := st.Metadata
 	targets.Topics = st.Targets()
@@ -141,9 +161,10 @@ func planDrain(s *session.Session, node int32, fewer bool) (st *reassign.State, 
 		for _, p := range t.Partitions.Sorted() {
 			if tooMany(p) && !fewer {
 				return nil, plan, output.Refusedf("%s-%d has %s, and without node %d the cluster has %s: %s, or "+
-					"reduce the replication factor: chronik cluster drain %[4]d --fewer-replicas",
+					"reduce the replication factor: %s",
 					t.Topic, p.Partition, output.Pluralize(len(p.Replicas), "replica"), node,
-					output.Pluralize(len(others), "node"), remedy)
+					output.Pluralize(len(others), "node"), remedy,
+					s.Advice.Command("cluster drain", node).Switch("--fewer-replicas"))
 			}
 		}
 	}
@@ -166,9 +187,9 @@ func rejectShrinkWhileDown(s *session.Session, meta *kadm.Metadata, node int32, 
 			if slices.Contains(p.Replicas, node) && len(p.Replicas) > running {
 				which, _ := kafkatext.Nodes(down)
 				return output.Refusedf("%s-%d would be left with %s, because only running nodes can receive replicas: "+
-					"start %s first; to remove the replicas there instead: "+
-					"chronik partition reassign plan --replicas %d --onto NODES",
-					t.Topic, p.Partition, output.Pluralize(running, "replica"), which, running)
+					"start %s first; to remove the replicas there instead: %s",
+					t.Topic, p.Partition, output.Pluralize(running, "replica"), which,
+					s.Advice.Command("partition reassign plan").Flag("--replicas", running).Flag("--onto", "NODES"))
 			}
 		}
 	}
@@ -177,7 +198,7 @@ func rejectShrinkWhileDown(s *session.Session, meta *kadm.Metadata, node int32, 
 
 func newRemoveNodeCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
-	var yes, force bool
+	var yes, force, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "remove-node NODE",
 		Short: "Unregister a decommissioned or lost node",
@@ -199,6 +220,11 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 				return err
 			}
 			printRemovalEffects(cmd.Context(), a, o, node)
+			if dryRun {
+				return o.WithSession(func(s *session.Session, _ []string) error {
+					return previewRemoval(a, s, node, force)
+				})(cmd, args)
+			}
 			if err := a.Confirm(yes, "removing node "+args[0]+" discards all records that exist only on its disk",
 				args[0]); err != nil {
 				return err
@@ -215,9 +241,24 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 	}
 	o.AddFlags(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check that the node can be removed, without removing it")
 	cmd.Flags().BoolVar(&force, "force", false, "remove a node that is down although replicas are assigned to it")
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
+}
+
+// previewRemoval prints whether unregisterNode would accept the node.
+func previewRemoval(a *output.App, s *session.Session, node int32, force bool) error {
+	meta, err := reassign.ReadMetadata(s)
+	if err != nil {
+		return err
+	}
+	c := session.Change{Name: strconv.Itoa(int(node)), Result: "would be unregistered"}
+	c.Err = checkRemoval(s.Advice, &meta, node, force)
+	if c.Err == nil && !reassign.MayBeRegistered(s, node) {
+		c.Err = kerr.BrokerIDNotRegistered
+	}
+	return remote.ReportChanges(a, s, "cluster-remove-node", "unregister", "node", []session.Change{c})
 }
 
 // printRemovalEffects tells the operator what becomes of the node's hidden topics, and whether a node that is still
@@ -268,7 +309,7 @@ func unregisterNode(s *session.Session, node int32, force bool) error {
 	if err != nil {
 		return err
 	}
-	if err := checkRemoval(&meta, node, force); err != nil {
+	if err := checkRemoval(s.Advice, &meta, node, force); err != nil {
 		return err
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
@@ -285,7 +326,7 @@ func unregisterNode(s *session.Session, node int32, force bool) error {
 
 // checkRemoval returns nil if a node is down and has no replicas. With force, it may have replicas of partitions whose
 // acknowledged records are known to be on another node.
-func checkRemoval(meta *kadm.Metadata, node int32, force bool) error {
+func checkRemoval(scope advice.Scope, meta *kadm.Metadata, node int32, force bool) error {
 	var assigned, irreplaceable []kafkatext.TopicPartition
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
@@ -300,30 +341,33 @@ func checkRemoval(meta *kadm.Metadata, node int32, force bool) error {
 			}
 		}
 	}
+	drain := scope.Command("cluster drain", node).Quoted()
 	running := slices.Contains(meta.Brokers.NodeIDs(), node)
 	switch {
 	case running && len(assigned) > 0:
-		return output.Refusedf("it is running and has %s; run 'chronik cluster drain %d', and then stop it",
-			output.Pluralize(len(assigned), "replica"), node)
+		return output.Refusedf("it is running and has %s; run %s, and then stop it",
+			output.Pluralize(len(assigned), "replica"), drain)
 	case running:
-		return output.Refusedf("it is running; stop it, and wait until 'chronik cluster status' shows it as down")
+		return output.Refusedf("it is running; stop it, and wait until %s shows it as down",
+			scope.Command("cluster status").Quoted())
 	case len(irreplaceable) > 0:
-		return output.Refusedf("it may have the only copy of acknowledged records of %s; start it and run 'chronik "+
-			"cluster drain %d', or, if it is permanently lost, elect another replica with 'chronik partition elect "+
-			"--unclean' or delete the topic", kafkatext.FirstFew(irreplaceable, 3), node)
+		return output.Refusedf("it may have the only copy of acknowledged records of %s; start it and run %s, or, "+
+			"if it is permanently lost, elect another replica with %s or delete the topic",
+			kafkatext.FirstFew(irreplaceable, 3), drain, scope.Command("partition elect").Switch("--unclean").Quoted())
 	case len(assigned) > 0 && !force:
-		return output.Refusedf("it has replicas of %s; reassign them with 'chronik cluster drain %d', or pass --force "+
-			"to leave these partitions under-replicated", kafkatext.FirstFew(assigned, 3), node)
+		return output.Refusedf("it has replicas of %s; reassign them with %s, or pass --force "+
+			"to leave these partitions under-replicated", kafkatext.FirstFew(assigned, 3), drain)
 	}
 	return nil
 }
 
 // checkNodeExists returns an error unless the node is a listed broker or is assigned a replica.
-func checkNodeExists(meta *kadm.Metadata, node int32) error {
+func checkNodeExists(s *session.Session, meta *kadm.Metadata, node int32) error {
 	found := slices.Contains(meta.Brokers.NodeIDs(), node)
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) { found = found || slices.Contains(p.Replicas, node) })
 	if !found {
-		return output.Errorf(output.ExitNotFound, "there is no node %d; 'chronik cluster status' lists all nodes", node)
+		return output.Errorf(output.ExitNotFound, "there is no node %d; %s lists all nodes", node,
+			s.Quoted("cluster status"))
 	}
 	return nil
 }

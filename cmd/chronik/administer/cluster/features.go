@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 )
 
@@ -57,8 +58,8 @@ can still downgrade.`,
 					if sum.Upgradable == 0 {
 						return nil
 					}
-					_, err := fmt.Fprintf(w, "%s can be upgraded: 'chronik cluster finalize'\n",
-						output.Pluralize(sum.Upgradable, "feature"))
+					_, err := fmt.Fprintf(w, "%s can be upgraded: %s\n",
+						output.Pluralize(sum.Upgradable, "feature"), s.Quoted("cluster finalize"))
 					return err
 				},
 			})
@@ -104,7 +105,7 @@ func describeFeatures(s *session.Session) ([]featureRow, error) {
 func newFinalizeCommand(a *output.App) *cobra.Command {
 	o := &struct {
 		remote.ClientOptions
-		downgrade bool
+		downgrade, dryRun bool
 	}{}
 	cmd := &cobra.Command{
 		Use:   "finalize [FEATURE=LEVEL...]",
@@ -121,7 +122,7 @@ update is rejected, none is applied.`,
 			if err != nil {
 				return err
 			}
-			updates, err := featureUpdates(all, args, o.downgrade)
+			updates, err := featureUpdates(s.Advice, all, args, o.downgrade)
 			if err != nil {
 				return err
 			}
@@ -131,6 +132,7 @@ update is rejected, none is applied.`,
 			}
 			req := kmsg.NewPtrUpdateFeaturesRequest()
 			req.FeatureUpdates = updates
+			req.ValidateOnly = o.dryRun
 			resp, err := req.RequestWith(s.Ctx, s.Client)
 			if err == nil {
 				err = session.BrokerError(kerr.ErrorForCode(resp.ErrorCode), output.OrEmpty(resp.ErrorMessage))
@@ -138,16 +140,21 @@ update is rejected, none is applied.`,
 			if err != nil {
 				return s.RequestError("update the features", err, session.NeedsCluster(acl.Alter))
 			}
+			result := "is at level %d"
+			if o.dryRun {
+				result = "would be at level %d"
+			}
 			var done []session.Change
 			for _, u := range updates {
 				done = append(done, session.Change{
-					Name: u.Feature, Result: fmt.Sprintf("is at level %d", u.MaxVersionLevel),
+					Name: u.Feature, Result: fmt.Sprintf(result, u.MaxVersionLevel),
 				})
 			}
 			return remote.ReportChanges(a, s, "cluster-finalize", "change", "feature", done)
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "have the cluster validate the levels, without finalizing them")
 	cmd.Flags().BoolVar(&o.downgrade, "downgrade", false, "allow levels that are lower than the finalized ones")
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
@@ -157,7 +164,7 @@ update is rejected, none is applied.`,
 // featureUpdates parses FEATURE=LEVEL arguments. Without arguments it raises all features to their highest level,
 // except metadata.version, which in Apache Kafka is a separate decision.
 func featureUpdates(
-	all []featureRow, args []string, downgrade bool,
+	scope advice.Scope, all []featureRow, args []string, downgrade bool,
 ) ([]kmsg.UpdateFeaturesRequestFeatureUpdate, error) {
 	// UpdateFeatures has upgrade type 1 for an upgrade and 2 for a safe downgrade.
 	upgradeType := int8(1)
@@ -184,7 +191,7 @@ func featureUpdates(
 		i := slices.IndexFunc(all, func(f featureRow) bool { return f.Feature == name })
 		if i < 0 {
 			return nil, output.Errorf(output.ExitNotFound,
-				"no feature %s; 'chronik cluster features' lists all features", name)
+				"no feature %s; %s lists all features", name, scope.Command("cluster features").Quoted())
 		}
 		if all[i].Level != int16(level) {
 			add(name, int16(level))

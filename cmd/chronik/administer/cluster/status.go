@@ -47,6 +47,8 @@ func newStatusCommand(a *output.App) *cobra.Command {
 all its replicas in the ISR. The exit code is 0 if the cluster is healthy, and 1 if it is:
   degraded   all partitions are available, but a node, a replica or a transaction has a problem
   broken     partitions are offline or reject acks=all writes, or there is no active controller
+A cluster that is still forming, or whose state cannot be read, is degraded. Warnings, such as a disk
+that is filling up, do not change the exit code. -o json lists each problem with its kind and level.
 
 --without checks instead whether nodes can be stopped, for example in a rolling restart. The exit
 code is 0 if no partition would go offline or begin to reject writes, and a majority of the voters
@@ -104,12 +106,13 @@ func (o *statusOptions) query(ctx context.Context, a *output.App) answer {
 		err = s.RequestError("read the cluster's metadata", err)
 		return answer{summary: err.Error(), err: err}
 	}
-	result := answer{summary: "the cluster is " + status.Verdict, print: func() error {
+	result := answer{summary: "the cluster is " + string(status.Verdict), print: func() error {
 		return output.PrintDocument(a, "cluster-status", status, remote.WriteStatus)
 	}}
 	if status.Verdict != health.Healthy {
 		result.err = output.Errorf(output.ExitFailed,
-			"the cluster is %s; 'chronik topic list' and 'chronik cluster describe' show details", status.Verdict)
+			"the cluster is %s; %s and %s show details", status.Verdict, s.Quoted("topic list"),
+			s.Quoted("cluster describe"))
 	}
 	return result
 }
@@ -142,7 +145,8 @@ func assessStop(s *session.Session, targets, except []string) (*health.StopAsses
 // limit, and returns the last answer. Without a limit it asks once. progress receives each new negative summary.
 func awaitAnswer(ctx context.Context, limit time.Duration, query func() answer, progress func(summary string)) answer {
 	deadline := time.Now().Add(limit)
-	confirming, reported := false, ""
+	confirming := false
+	reported := ""
 	for {
 		last := query()
 		pause := retryInterval

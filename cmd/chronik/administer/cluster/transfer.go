@@ -23,11 +23,12 @@ const metadataLog = "__cluster_metadata" // Kafka's name for the metadata log
 func newTransferCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
 	from := int32(-1)
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "transfer-leader NODE [TOPIC-PARTITION...]",
 		Short: "Make a node the active controller or the leader of partitions",
-		Long: `Make a node the active controller: the leader of the controller quorum, which manages topics,
-elects partition leaders and fences failed nodes.
+		Long: `Make a node the active controller, which manages topics, elects partition leaders and fences
+failed nodes.
 
 With partition arguments or --from, make the node the leader and the preferred leader of those
 partitions instead. The node must be in the ISR of each partition. Clients follow the new leader
@@ -53,64 +54,74 @@ itself.`,
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
 				if from < 0 && set == nil {
-					return transferController(a, s, node)
+					return transferController(a, s, node, dryRun)
 				}
-				return transferPartitions(a, s, node, from, set)
+				return transferPartitions(a, s, node, from, set, dryRun)
 			})(cmd, args)
 		},
 	}
 	cmd.Flags().Int32Var(&from, "from", -1,
 		"transfer all partitions that this `NODE` leads and that have the target node in their ISR")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the transfer without making it")
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
 // transferController makes a node the active controller.
-func transferController(a *output.App, s *session.Session, node int32) error {
+func transferController(a *output.App, s *session.Session, node int32, dryRun bool) error {
 	meta, err := s.Admin.Metadata(s.Ctx)
 	if err != nil {
 		return s.RequestError("read the cluster's metadata", err)
 	}
-	if err := checkNodeExists(&meta, node); err != nil {
+	if err := checkNodeExists(s, &meta, node); err != nil {
 		return err
 	}
 	c := session.Change{
 		Name: output.JoinIDs([]int32{node}), Result: "is the controller", Phrase: "is the active controller",
 	}
-	if meta.Controller == node {
+	switch {
+	// Apache Kafka's metadata names an arbitrary broker as the controller.
+	case (dryRun || meta.Controller == node) && meta.Controller >= 0 && !s.Inspector().IsChronik(meta.Controller):
+		c.Err = errNotChronik
+	case meta.Controller == node:
 		c.Detail = "no change"
-		return remote.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
-			[]session.Change{c})
-	}
-	// Kafka's protocol has no request for this. chronik treats a reassignment of the metadata log as a leadership
-	// transfer; Apache Kafka responds that the topic is unknown.
-	var req kadm.AlterPartitionAssignmentsReq
-	req.Assign(metadataLog, 0, []int32{node})
-	resp, err := s.Admin.AlterPartitionAssignments(s.Ctx, req)
-	if err != nil {
-		return s.RequestError("transfer the controller role", err)
-	}
-	for _, r := range resp.Sorted() {
-		c.Err = session.BrokerError(r.Err, r.ErrMessage)
-		if errors.Is(r.Err, kerr.UnknownTopicOrPartition) {
-			c.Err = output.Refusedf("only a chronik cluster supports transferring the controller role")
+	case dryRun && !slices.Contains(meta.Brokers.NodeIDs(), node):
+		c.Err = output.Refusedf("node %d is down; start it first", node)
+	case dryRun:
+		c = session.Change{Name: c.Name, Result: "would be the active controller"}
+	default:
+		// Kafka's protocol has no request for this. chronik treats a reassignment of the metadata log as a transfer of
+		// the role; Apache Kafka responds that the topic is unknown.
+		var req kadm.AlterPartitionAssignmentsReq
+		req.Assign(metadataLog, 0, []int32{node})
+		resp, err := s.Admin.AlterPartitionAssignments(s.Ctx, req)
+		if err != nil {
+			return s.RequestError("transfer the controller role", err)
 		}
-	}
-	if meta.Controller >= 0 {
-		c.Detail = "previously node " + output.JoinIDs([]int32{meta.Controller})
+		for _, r := range resp.Sorted() {
+			c.Err = session.BrokerError(r.Err, r.ErrMessage)
+			if errors.Is(r.Err, kerr.UnknownTopicOrPartition) {
+				c.Err = errNotChronik
+			}
+		}
+		if meta.Controller >= 0 {
+			c.Detail = "previously node " + output.JoinIDs([]int32{meta.Controller})
+		}
 	}
 	return remote.ReportChanges(a, s, "cluster-transfer-leader", "transfer the controller role to", "node",
 		[]session.Change{c})
 }
 
+var errNotChronik = output.Refusedf("only a chronik cluster supports transferring the controller role")
+
 // transferPartitions makes a node the preferred replica of partitions and runs a preferred leader election.
-func transferPartitions(a *output.App, s *session.Session, node, from int32, set kadm.TopicsSet) error {
+func transferPartitions(a *output.App, s *session.Session, node, from int32, set kadm.TopicsSet, dryRun bool) error {
 	meta, err := s.Admin.Metadata(s.Ctx)
 	if err != nil {
 		return s.RequestError("read the cluster's metadata", err)
 	}
-	if err := checkNodeExists(&meta, node); err != nil {
+	if err := checkNodeExists(s, &meta, node); err != nil {
 		return err
 	}
 	if from >= 0 {
@@ -141,10 +152,13 @@ func transferPartitions(a *output.App, s *session.Session, node, from int32, set
 		case slices.ContainsFunc(moves, func(m reassign.Ongoing) bool {
 			return kafkatext.TopicPartition{Topic: m.Topic, Partition: m.Partition} == p
 		}):
-			c.Err = output.Refusedf(
-				"it is being reassigned; wait until 'chronik partition reassign status' no longer lists it")
+			c.Err = output.Refusedf("it is being reassigned; wait until %s no longer lists it",
+				s.Quoted("partition reassign status"))
 		case !slices.Contains(d.ISR, node):
 			c.Err = output.Refusedf("node %d is not in its ISR (%s)", node, output.JoinIDs(d.ISR))
+		case dryRun:
+			c.Result = fmt.Sprintf("would be led by node %d", node)
+			c.Detail = "now node " + kafkatext.Leader(d.Leader)
 		default:
 			req.Assign(topic, number,
 				append([]int32{node}, slices.DeleteFunc(slices.Clone(d.Replicas), func(n int32) bool {

@@ -82,7 +82,8 @@ func (d *Doctor) Run(ctx context.Context) error {
 	s, err := d.connect(ctx)
 	if err != nil {
 		if output.ExitCode(err) == output.ExitUnreachable {
-			return fmt.Errorf("%w; to diagnose a stopped node, give its data directory: chronik doctor PATH", err)
+			return fmt.Errorf("%w; to diagnose a stopped node, give its data directory: %s", err,
+				advice.Command("doctor", "PATH"))
 		}
 		return err
 	}
@@ -113,14 +114,19 @@ func (d *Doctor) examine(s *session.Session) (*Report, error) {
 	r := &Report{Status: status, Warnings: []Warning{}, Unchecked: []string{}}
 	r.checkStops(s)
 	r.checkGroups(s)
-	r.addConditions(slices.Concat(status.Conditions, d.certificates.unreported(status.Conditions, time.Now())))
+	r.addConditions(slices.Concat(status.Problems, d.certificates.unreported(status.Conditions, time.Now())))
 	return r, nil
 }
 
-// addConditions adds the conditions that do not affect clients yet. The status explains the others.
+// isWarning reports whether a problem is printed as a warning. The status explains the others.
+func isWarning(c condition.Condition) bool {
+	return c.Level != condition.Critical && (c.Kind.IsReported() || c.Kind.Level() == "")
+}
+
+// addConditions adds the problems that do not affect clients yet.
 func (r *Report) addConditions(all []condition.Condition) {
 	for _, c := range all {
-		if c.Level == condition.Critical {
+		if !isWarning(c) {
 			continue
 		}
 		w := Warning{Kind: string(c.Kind), Text: c.Text, Next: []string{}}
@@ -142,7 +148,8 @@ func (r *Report) WriteText(w io.Writer) error {
 	lines := []string{""}
 	counts := map[string]int{}
 	for _, warning := range r.Warnings {
-		if counts[warning.Kind]++; counts[warning.Kind] > maxShown {
+		counts[warning.Kind]++
+		if counts[warning.Kind] > maxShown {
 			continue
 		}
 		text := warning.Text
@@ -178,10 +185,11 @@ func (r *Report) WriteText(w io.Writer) error {
 // statusWithoutWarnings returns the status without the conditions and steps that are printed as warnings.
 func (r *Report) statusWithoutWarnings() *health.Status {
 	status := *r.Status
-	status.Conditions, status.Next = nil, slices.Clone(status.Next)
-	for _, c := range r.Status.Conditions {
-		if c.Level == condition.Critical {
-			status.Conditions = append(status.Conditions, c)
+	status.Problems = nil
+	status.Next = slices.Clone(status.Next)
+	for _, c := range r.Status.Problems {
+		if !isWarning(c) {
+			status.Problems = append(status.Problems, c)
 		} else {
 			status.Next = slices.DeleteFunc(status.Next, func(step string) bool { return step == c.Next })
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/health"
 )
@@ -36,7 +37,7 @@ func TestGroupWarnings(t *testing.T) {
 			g.OffsetsExpiry = &groupstate.OffsetsExpiry{Seconds: c.offsetsExpiry}
 		}
 		got := ""
-		for _, w := range groupWarnings(g) {
+		for _, w := range groupWarnings(g, advice.Scope{}) {
 			got += w.Kind
 		}
 		if got != c.want {
@@ -68,8 +69,8 @@ func TestObservedCertificate(t *testing.T) {
 // TestConditionIsShownOnce covers every condition of the level Warning, also of kinds that this release does not know.
 func TestConditionIsShownOnce(t *testing.T) {
 	c := condition.Condition{Kind: "new", Level: condition.Warning, Node: 1, Text: "it lags", Next: "look at it"}
-	r := &Report{Status: &health.Status{Conditions: []condition.Condition{c}, Next: []string{c.Next}}}
-	r.addConditions(r.Status.Conditions)
+	r := &Report{Status: &health.Status{Problems: []condition.Condition{c}, Next: []string{c.Next}}}
+	r.addConditions(r.Status.Problems)
 	var text strings.Builder
 	if err := r.WriteText(&text); err != nil {
 		t.Fatal(err)

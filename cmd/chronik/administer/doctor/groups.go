@@ -43,7 +43,7 @@ func (r *Report) checkGroups(s *session.Session) {
 	var unknown []string
 	for i, g := range groups {
 		if g != nil {
-			r.Warnings = append(r.Warnings, groupWarnings(g)...)
+			r.Warnings = append(r.Warnings, groupWarnings(g, s.Advice)...)
 		}
 		if g == nil || g.LagSeconds == nil || g.ExpiryUnknown {
 			unknown = append(unknown, listed[i].Group)
@@ -51,16 +51,16 @@ func (r *Report) checkGroups(s *session.Session) {
 	}
 	if len(unknown) > 0 {
 		r.Unchecked = append(r.Unchecked, fmt.Sprintf("the unread records of %s, which needs their leaders, and Read "+
-			"and DescribeConfigs on their topics; see chronik group describe %s", output.Pluralize(len(unknown), "group"),
-			advice.Quote(unknown[0])))
+			"and DescribeConfigs on their topics; see %s", output.Pluralize(len(unknown), "group"),
+			s.Advice.Command("group describe", unknown[0])))
 	}
 }
 
-func groupWarnings(g *groupstate.Group) (warnings []Warning) {
+func groupWarnings(g *groupstate.Group, scope advice.Scope) (warnings []Warning) {
 	warn := func(kind, format string, args ...any) {
 		warnings = append(warnings, Warning{
 			Kind: kind, Group: g.Group, Text: fmt.Sprintf(format, args...),
-			Next: []string{"chronik group describe " + advice.Quote(g.Group)},
+			Next: []string{scope.Command("group describe", g.Group).String()},
 		})
 	}
 	var expired int64
@@ -84,8 +84,8 @@ func groupWarnings(g *groupstate.Group) (warnings []Warning) {
 			output.Pluralize(expired, "record"))
 	}
 	if soonest != nil {
-		warn(recordsExpiring, "unread records of group %s in %s-%d expire in %s at the earliest", g.Group, soonest.Topic,
-			soonest.Partition, humanize.Duration(*soonest.ExpirySeconds))
+		warn(recordsExpiring, "unread records of group %s in %s-%d expire in %s at the earliest", g.Group,
+			soonest.Topic, soonest.Partition, humanize.Duration(*soonest.ExpirySeconds))
 	}
 	if e := g.OffsetsExpiry; e != nil && e.Seconds < expiryHorizon && g.Lag > 0 {
 		warn(offsetsExpiring, "group %s has unread records and no members, and its offsets expire within %s", g.Group,

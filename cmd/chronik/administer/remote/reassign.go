@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/reassign"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -81,4 +82,20 @@ func Notef(a *output.App, format string, args ...any) {
 		to = a.Err
 	}
 	fmt.Fprintf(a.WithSuggestions(to), format+"\n", args...)
+}
+
+// PreviewPlan prints the reassignments that ApplyPlan would submit.
+func PreviewPlan(a *output.App, s *session.Session, plan reassign.Plan) error {
+	if len(plan.Partitions) == 0 && a.Format == output.FormatTable {
+		_, err := fmt.Fprintln(a.Out, "nothing to reassign")
+		return err
+	}
+	var all []session.Change
+	for _, p := range plan.Partitions {
+		all = append(all, session.Change{
+			Name: fmt.Sprintf("%s-%d", p.Topic, p.Partition), Result: "would be reassigned",
+			Detail: "to nodes " + kafkatext.JoinIDs(p.Replicas),
+		})
+	}
+	return ReportChanges(a, s, "partition-reassign", "reassign", "partition", all)
 }

@@ -11,7 +11,7 @@ import (
 
 // WriteStatus writes a status for a human reader: the verdict, the problems, the advice and a table of the nodes.
 func WriteStatus(st *health.Status, w io.Writer) error {
-	fmt.Fprintf(w, "%s: %s\n", output.Colorize(w, st.Verdict), st.Headline())
+	fmt.Fprintf(w, "%s: %s\n", output.Colorize(w, string(st.Verdict)), st.Headline())
 	if err := WriteLines(w, st.Lines()); err != nil {
 		return err
 	}

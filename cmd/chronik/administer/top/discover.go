@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/tui/live"
 )
@@ -110,7 +111,8 @@ func (o *topOptions) askBrokers(ctx context.Context) (endpoints, error) {
 	switch err := cmp.Or(failures...); {
 	case errors.Is(err, adminapi.ErrNoEndpoint):
 		return endpoints{}, output.Errorf(output.ExitUnreachable, "the brokers at %s have %w, because they are not "+
-			"chronik nodes; use 'chronik cluster status' and 'chronik group list --lag' there", s.Address, err)
+			"chronik nodes; use %s and %s there", s.Address, err, s.Quoted("cluster status"),
+			s.Advice.Command("group list").Switch("--lag").Quoted())
 	case err != nil:
 		return endpoints{}, s.RequestError("find the admin endpoints", err, session.NeedsCluster(acl.DescribeConfigs))
 	}
@@ -131,5 +133,6 @@ func (e endpoints) pollError(s *live.Snapshot) error {
 			e.bootstrap, s.Address, s.Err, adminapi.ListenerKey)
 	}
 	return output.Errorf(output.ExitUnreachable, "no response from the admin endpoint at %s: %s; start a node with "+
-		"'chronik serve', or specify its endpoint with --admin HOST:PORT", cmp.Or(s.Address, e.addresses), s.Err)
+		"%s, or specify its endpoint with --admin HOST:PORT", cmp.Or(s.Address, e.addresses), s.Err,
+		advice.Command("serve").Quoted())
 }

@@ -21,6 +21,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/tui"
 	"chronik.dev/chronik/tui/live"
 )
@@ -91,6 +92,7 @@ func runTop(a *output.App, o *topOptions, cmd *cobra.Command) (err error) {
 		return usage.Errorf("unknown screen %q; valid screens are %s", o.screen, strings.Join(screens, ", "))
 	}
 	found := endpoints{addresses: defaultAdmin}
+	var selection tui.Selection
 	if o.play == "" {
 		flag := func(name string) string { return cmd.Flag(name).Value.String() }
 		target, err := contexts.ResolveWithAdmin(flag("context"), contexts.Settings{
@@ -100,6 +102,10 @@ func runTop(a *output.App, o *topOptions, cmd *cobra.Command) (err error) {
 		if err != nil {
 			return err
 		}
+		selection = tui.Selection{NamesBroker: target.BootstrapAddress() != "", Flags: advice.Scope{
+			Context: flag("context"), Bootstrap: flag("bootstrap"), CommandConfig: flag("command-config"),
+			Admin: o.admin, AdminCA: o.access.CA, AdminTokenFile: o.access.TokenFile,
+		}}
 		o.access = adminapi.Access{
 			CA: target.AdminCA, TokenFile: target.AdminTokenFile, CommandConfig: target.CommandConfig,
 		}
@@ -112,7 +118,9 @@ func runTop(a *output.App, o *topOptions, cmd *cobra.Command) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, done()) }()
-	options := tui.Options{Source: source, Address: found.addresses, Theme: tui.Color, Screen: o.screen}
+	options := tui.Options{
+		Source: source, Address: found.addresses, Theme: tui.Color, Screen: o.screen, Selection: selection,
+	}
 	if !a.UseColor() {
 		options.Theme = tui.Mono
 	}
@@ -160,7 +168,8 @@ func (o *topOptions) openSource(found endpoints) (source live.Source, done func(
 		return nil, nil, err
 	}
 	nodes := live.NewClusterSource(access, all...)
-	source, nodes.ClusterID = nodes, found.clusterID
+	nodes.ClusterID = found.clusterID
+	source = nodes
 	if o.record == "" {
 		return source, none, nil
 	}

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/reassign"
 	"chronik.dev/chronik/internal/client/session"
@@ -83,7 +84,7 @@ func (o *reassignPlanOptions) run(a *output.App, s *session.Session) error {
 	for _, n := range o.onto {
 		if slices.Contains(cordoned, n) {
 			return output.Refusedf("--onto %d: the node is cordoned and gets no new replicas; to use it again: %s", n,
-				reassign.UncordonCommand(n))
+				health.UncordonStep(n).In(s.Advice))
 		}
 		if _, up := nodes[n]; !up {
 			return usage.Errorf("--onto %d: no running node has this ID; 'chronik cluster status' lists the nodes", n)
@@ -95,7 +96,7 @@ func (o *reassignPlanOptions) run(a *output.App, s *session.Session) error {
 		for _, n := range cordoned {
 			fmt.Fprintf(a.WithSuggestions(a.Err),
 				"node %d is cordoned and gets no new replicas; to use it again: %s\n", n,
-				reassign.UncordonCommand(n))
+				health.UncordonStep(n).In(s.Advice))
 		}
 	}
 	if o.replicas < 0 || o.replicas > len(nodes) {

@@ -1,0 +1,69 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"chronik.dev/chronik/broker/condition"
+)
+
+// Level is the severity of a diagnostic: that of a problem, or one of the two levels that are no problem.
+type Level = condition.Level
+
+// The levels, most severe first.
+const (
+	LevelCritical       = condition.Critical
+	LevelWarning        = condition.Warning
+	LevelInfo     Level = "note"
+	LevelOK       Level = "ok"
+)
+
+// Diagnostic is a sentence about the node's state, with the command to run next if there is one.
+type Diagnostic struct {
+	Level Level          `json:"level"`
+	Kind  condition.Kind `json:"kind,omitempty"` // set if the diagnostic stands for a problem
+	Text  string         `json:"text"`
+	Next  string         `json:"next,omitempty"`
+}
+
+// DiagnosticOf returns a problem as a sentence.
+func DiagnosticOf(c condition.Condition) Diagnostic {
+	text := c.Text + "."
+	return Diagnostic{Level: c.Level, Kind: c.Kind, Text: strings.ToUpper(text[:1]) + text[1:], Next: c.Next}
+}
+
+// SortDiagnostics orders diagnostics as condition.Sort orders problems. Notes come last.
+func SortDiagnostics(all []Diagnostic) {
+	rank := []Level{LevelCritical, LevelWarning, LevelInfo}
+	slices.SortStableFunc(all, func(a, b Diagnostic) int {
+		return cmp.Or(slices.Index(rank, a.Level)-slices.Index(rank, b.Level), a.Kind.Compare(b.Kind))
+	})
+}
+
+// diagnose returns the problems of an overview, followed by its notes. There is always at least one diagnostic, and
+// the first is the verdict.
+func diagnose(o *Overview, parts []Partition) []Diagnostic {
+	var all []Diagnostic
+	for _, problem := range assess(o.Health, o.Node, parts, o.Certificates, time.UnixMilli(o.Time)) {
+		all = append(all, DiagnosticOf(problem))
+	}
+	if o.Node == nil {
+		return append(all, Diagnostic{Level: LevelInfo, Text: o.Startup.describe()})
+	}
+	if len(all) == 0 {
+		all = append(all, Diagnostic{Level: LevelOK, Text: o.healthyText()})
+	}
+	for _, class := range slices.Sorted(maps.Keys(o.Node.Incidents)) {
+		if class != "partition-stopped" || o.Partitions.Offline == 0 {
+			all = append(all, Diagnostic{
+				Level: LevelInfo, Next: o.Node.diagnoseStep().String(),
+				Text: fmt.Sprintf("Incidents of class %s since startup: %d.", class, o.Node.Incidents[class]),
+			})
+		}
+	}
+	return all
+}

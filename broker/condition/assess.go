@@ -1,0 +1,231 @@
+package condition
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// Verdict is the state of a whole cluster.
+type Verdict string
+
+// The verdicts.
+const (
+	Healthy  Verdict = "healthy"  // every node serves, and every replica is in sync; there may be warnings
+	Degraded Verdict = "degraded" // all partitions are available, but something has failed or is unknown
+	Broken   Verdict = "broken"   // partitions are offline or reject writes, or there is no active controller
+)
+
+// orWorse returns the worse of two verdicts.
+func (v Verdict) orWorse(other Verdict) Verdict {
+	if other == Broken || (other == Degraded && v == Healthy) {
+		return other
+	}
+	return v
+}
+
+// Cluster holds what an observer, which is a node or a client, knows about a cluster.
+type Cluster struct {
+	NoController                          bool // the controller quorum has no leader that the observer knows of
+	Nodes                                 []Node
+	Offline, UnderMinISR, UnderReplicated PartitionNames
+	// Reported holds the conditions of the nodes, and the results of other rules that the observer has applied.
+	Reported []Condition
+}
+
+// Node holds what an observer knows about one node.
+type Node struct {
+	ID   int32
+	Down bool // it is fenced, or has replicas although it is not registered
+	// Unreachable means that the node is not known to be down, and does not respond at Address. Running adds that the
+	// active controller is in contact with it, so that the address must be at fault.
+	Unreachable, Running bool
+	Address              string
+	Leaders              int // the number of partitions that it leads
+	DiskFull             bool
+
+	Offline       PartitionNames // the replicas that it does not serve because of damage
+	Diagnose      advice.Step    // the command that examines its data directory, if the observer knows it
+	Blocked       PartitionNames // the replicas that wait for another node or for an operator
+	BlocksClients bool           // one of them makes its partition fully or partly unavailable
+
+	ClockPause, ClockNext string // why time-based deletion is paused, and how the pause ends
+	ClockSkewed           bool   // its clock disagrees with those of the other nodes
+}
+
+// Assessment is the result of the rules.
+type Assessment struct {
+	Verdict  Verdict
+	Problems []Condition // most severe first
+}
+
+// Assess returns the problems of a cluster and the verdict that follows from them.
+func Assess(c Cluster) Assessment {
+	found := c.partitionProblems()
+	verdict := Healthy
+	var down []int32
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		found = append(found, n.problems()...)
+		verdict = verdict.orWorse(n.verdict())
+		if n.Down {
+			down = append(down, n.ID)
+		}
+	}
+	if len(down) > 0 {
+		found = append(found, New(NodeDown, ClusterWide, len(down), statusStep, "%s down", nodesAre(down)))
+	}
+	problems := Merge(found, c.Reported)
+	if c.NoController {
+		verdict = Broken
+		problems = withoutQuorum(problems)
+	}
+	for _, p := range problems {
+		verdict = verdict.orWorse(p.Kind.rule().verdict)
+		if p.Level == Critical { // also for a kind that only a later version knows
+			verdict = verdict.orWorse(Degraded)
+		}
+	}
+	return Assessment{verdict, problems}
+}
+
+// withoutQuorum returns the problems of a cluster that has no active controller. Its metadata no longer changes, so
+// what follows from the metadata is left out.
+func withoutQuorum(problems []Condition) []Condition {
+	problems = slices.DeleteFunc(problems, func(p Condition) bool { return p.Kind.NeedsQuorum() })
+	if Has(problems, NoQuorum) {
+		return problems
+	}
+	return Merge(problems, []Condition{New(NoQuorum, ClusterWide, 1, statusStep,
+		"there is no active controller: topics and partition leaders cannot change until a majority of the voters is "+
+			"running")})
+}
+
+func (c *Cluster) partitionProblems() (all []Condition) {
+	add := func(kind Kind, names PartitionNames, one, many string) {
+		if names.Count > 0 {
+			all = append(all, New(kind, ClusterWide, names.Count, statusStep, "%s of the cluster %s: %s",
+				humanize.Count(names.Count, "partition"), inflect(names.Count, one, many), names))
+		}
+	}
+	add(PartitionsOffline, c.Offline, "has no leader and is offline", "have no leader and are offline")
+	add(UnderMinISR, c.UnderMinISR, "is under min ISR and rejects acks=all writes",
+		"are under min ISR and reject acks=all writes")
+	add(UnderReplicated, c.UnderReplicated, "is under-replicated", "are under-replicated")
+	return all
+}
+
+func (n *Node) problems() (all []Condition) {
+	switch {
+	case n.Unreachable && n.Running:
+		all = append(all, MisadvertisedNode(n.ID, n.Address))
+	case n.Unreachable:
+		all = append(all, New(NodeUnreachable, n.ID, 1, statusStep, "no response from %s", n.Address))
+	}
+	if count := n.Offline.Count; count > 0 {
+		next := n.Diagnose
+		if next.IsZero() {
+			next = statusStep
+		}
+		all = append(all, New(ReplicaOffline, n.ID, count, next, "%s %s offline because of damage: %s",
+			humanize.Count(count, "replica"), inflect(count, "is", "are"), n.Offline))
+	}
+	if count := n.Blocked.Count; count > 0 {
+		all = append(all, New(ReplicaBlocked, n.ID, count, statusStep, "%s %s for another node or an operator: %s",
+			humanize.Count(count, "replica"), inflect(count, "waits", "wait"), n.Blocked))
+	}
+	if n.DiskFull {
+		// Every node knows of a full disk, so the text names the node.
+		all = append(all, New(DiskIsFull, ClusterWide, 1, FreeSpaceStep(n.ID),
+			"the disk of node %d is full, and the node rejects produce requests", n.ID))
+	}
+	if n.ClockPause != "" {
+		all = append(all, New(ClockPaused, n.ID, 1, advice.Text(n.ClockNext), "time-based deletion is paused: %s",
+			n.ClockPause))
+	}
+	return all
+}
+
+// verdict returns how the circumstances of a node's problems make the verdict worse than their kinds do.
+func (n *Node) verdict() Verdict {
+	switch {
+	case n.BlocksClients, n.DiskFull && n.Leaders > 0:
+		return Broken
+	case n.ClockSkewed:
+		// A pause after a clock jump is only a precaution: a single node has one after each weekend of downtime.
+		return Degraded
+	}
+	return Healthy
+}
+
+// MisadvertisedNode returns the problem of a running node that a client cannot reach at its advertised address.
+func MisadvertisedNode(node int32, address string) Condition {
+	next := advice.Manual("check advertised.listeners of node %d, and the firewalls between this host and %s", node,
+		address)
+	return New(NodeUnreachable, node, 1, next, "running, but no broker responds at its advertised address, %s", address)
+}
+
+// FreeSpaceStep returns the next step for nodes whose disks are full.
+func FreeSpaceStep(nodes ...int32) advice.Step {
+	return advice.Manual("free disk space on %s: delete topics or records, or enlarge the disk; the node then accepts "+
+		"writes again and catches up", NameNodes(nodes))
+}
+
+// Unjoined returns the problem of a cluster that some nodes of chronik.peers have not joined yet, if there are any.
+func Unjoined(nodes []int32) []Condition {
+	if len(nodes) == 0 {
+		return nil
+	}
+	next := advice.Manual("wait for the nodes to join; if one does not, check its log, or remove it from chronik.peers " +
+		"and restart the other nodes")
+	return []Condition{New(ClusterForming, ClusterWide, len(nodes), next,
+		"the cluster is still forming: %s listed in chronik.peers, and %s not joined yet", nodesAre(nodes),
+		inflect(len(nodes), "has", "have"))}
+}
+
+// NameNodes returns a phrase such as "node 1" or "nodes 1, 2 and 3".
+func NameNodes(ids []int32) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = strconv.Itoa(int(id))
+	}
+	last := len(names) - 1
+	if last < 1 {
+		return "node " + strings.Join(names, "")
+	}
+	return "nodes " + strings.Join(names[:last], ", ") + " and " + names[last]
+}
+
+func nodesAre(ids []int32) string { return NameNodes(ids) + inflect(len(ids), " is", " are") }
+
+func inflect(count int, one, many string) string {
+	if count == 1 {
+		return one
+	}
+	return many
+}
+
+// Lifecycle returns the problems of a node that has failed, or that does not serve everything yet for the given
+// reasons. diagnose is the command that examines its data directory.
+func Lifecycle(node int32, live bool, reasons []string, diagnose advice.Step) (all []Condition) {
+	if !live && len(reasons) == 0 {
+		return []Condition{New(NodeFailed, node, 1, diagnose, "the node has failed")}
+	}
+	for _, reason := range reasons {
+		reason = strings.TrimSuffix(reason, ".")
+		if live {
+			all = append(all, New(NodeNotReady, node, 1, advice.Step{}, "%s", reason))
+		} else {
+			all = append(all, New(NodeFailed, node, 1, diagnose, "the node has failed: %s", reason))
+		}
+	}
+	return all
+}
+
+// Unknown returns the problem of an observer that could not read some facts. what names them.
+func Unknown(what, cause string, next advice.Step) Condition {
+	return New(StateUnknown, ClusterWide, 1, next, "%s cannot be read: %s", what, cause)
+}

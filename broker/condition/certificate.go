@@ -1,0 +1,49 @@
+package condition
+
+import (
+	"fmt"
+	"time"
+
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
+const expiryWarningPeriod = 30 * 24 * time.Hour
+
+// Certificate describes the certificate that a listener presents.
+type Certificate struct {
+	Listener, Subject string
+	NotAfter          time.Time
+	Inline            bool // it is the value of a setting, and not in a file
+	ForPeers          bool // the listener is the one for other nodes
+}
+
+// Problem returns a condition if the certificate has expired or expires within 30 days. Otherwise due is false. The
+// caller sets the node.
+func (c Certificate) Problem(now time.Time) (found Condition, due bool) {
+	next := advice.Manual("replace the certificate file; no restart is needed")
+	effect := "clients that verify it cannot connect"
+	switch {
+	case c.ForPeers:
+		next = advice.Manual("replace the files of chronik.peer.tls.cert and .key, and of .ca if the CA is what " +
+			"expires; no restart is needed")
+		effect = "nodes cannot reconnect to each other, and this node cannot restart"
+	case c.Inline:
+		next = advice.Manual("replace ssl.keystore.certificate.chain and ssl.keystore.key in the settings, and " +
+			"restart the node")
+	}
+	subject := fmt.Sprintf("the certificate of listener %s (%s)", c.Listener, advice.Escape(c.Subject))
+	at := c.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
+	switch left := c.NotAfter.Sub(now); {
+	case left <= 0:
+		return New(CertificateExpired, 0, 1, next, "%s expired at %s, so %s", subject, at, effect), true
+	case left < expiryWarningPeriod:
+		remaining := humanize.Duration(left.Seconds())
+		if days := int(left.Hours() / 24); days >= 2 {
+			remaining = humanize.Count(days, "day")
+		}
+		return New(CertificateExpiring, 0, 1, next, "%s expires in %s, at %s", subject, remaining, at), true
+	}
+	return Condition{}, false
+}

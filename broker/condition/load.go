@@ -1,0 +1,112 @@
+package condition
+
+import (
+	"fmt"
+	"time"
+
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// The thresholds of the rules about load.
+const (
+	// LowDiskShare is the free share of a disk below which it causes a warning. It is above the tenth at which a node
+	// stops keeping records for a failing archive.
+	LowDiskShare = 0.15
+
+	diskHorizon     = 24 * time.Hour         // a disk that will be full sooner causes a warning
+	slowSync        = 100 * time.Millisecond // p99
+	fullWALShare    = 0.9
+	longTransaction = 5 * time.Minute // the usual transaction timeout is a minute
+	largeLag        = 1000            // in records
+)
+
+// Disk holds the figures of a node's data directory. The zero value has no problem.
+type Disk struct {
+	Path        string
+	Free, Total int64         // in bytes; negative if unknown
+	FullIn      time.Duration // at the recent rate; 0 if the disk is not filling
+	SyncP99     time.Duration // of the last seconds
+}
+
+// Load holds the figures that show how close a node is to its limits, and how its clients keep up.
+type Load struct {
+	Disk                  Disk
+	WALBytes, WALMaxBytes int64
+	OldestTransaction     time.Duration // the age of the oldest open one that the node coordinates
+	Groups                []Group       // those that the node coordinates
+}
+
+// Group holds the progress of a consumer group.
+type Group struct {
+	Name    string
+	Members int
+	Lag     int64 // in records
+	PastEnd int   // the partitions in which its committed offset is after the end of the log
+	// FallsBehind means that it consumes more slowly than records arrive, and Stalled that it consumes nothing.
+	FallsBehind, Stalled bool
+}
+
+// Problems applies the rules about load to a node.
+func (l Load) Problems(node int32) []Condition {
+	all := l.Disk.problems(node)
+	if l.WALMaxBytes > 0 && float64(l.WALBytes) >= fullWALShare*float64(l.WALMaxBytes) {
+		all = append(all, New(WALFull, node, 1, advice.Step{},
+			"the WAL is at %d %% of its size limit: producers are or will soon be blocked until the next checkpoint",
+			100*l.WALBytes/l.WALMaxBytes))
+	}
+	if l.OldestTransaction >= longTransaction {
+		all = append(all, New(TransactionOpen, node, 1, advice.Command("txn list"),
+			"a transaction has been open for %s, and read_committed consumers cannot read past it",
+			humanize.Duration(l.OldestTransaction.Seconds())))
+	}
+	for _, g := range l.Groups {
+		all = append(all, g.problems(node)...)
+	}
+	return all
+}
+
+func (d Disk) problems(node int32) (all []Condition) {
+	next := advice.Program("df").Switch("-h").Arg(d.Path).Because("on node %d", node)
+	switch {
+	case d.Total > 0 && d.Free >= 0 && float64(d.Free) < LowDiskShare*float64(d.Total):
+		text := fmt.Sprintf("the disk is filling up: %.1f %% free", 100*float64(d.Free)/float64(d.Total))
+		if d.isFullSoon() {
+			text += ", enough for about " + humanize.Duration(d.FullIn.Seconds())
+		}
+		all = append(all, New(DiskLow, node, 1, next, "%s", text))
+	case d.isFullSoon():
+		all = append(all, New(DiskLow, node, 1, next, "the disk will be full in about %s at the current rate",
+			humanize.Duration(d.FullIn.Seconds())))
+	}
+	if d.SyncP99 >= slowSync {
+		all = append(all, New(DiskSlow, node, 1, advice.Step{}, "the disk is slow: p99 fsync latency is %d ms",
+			d.SyncP99.Milliseconds()))
+	}
+	return all
+}
+
+func (d Disk) isFullSoon() bool { return d.FullIn > 0 && d.FullIn < diskHorizon }
+
+func (g Group) problems(node int32) (all []Condition) {
+	lags := g.Lag >= largeLag && (g.FallsBehind || (g.Stalled && g.Members > 0))
+	if !lags && g.PastEnd == 0 {
+		return nil
+	}
+	name := advice.Escape(g.Name)
+	describe := advice.Command("group describe", g.Name)
+	if g.PastEnd > 0 {
+		all = append(all, New(GroupPastEnd, node, 1, describe,
+			"group %s has committed offsets past the end of %s, because records were truncated: reset its offsets",
+			name, humanize.Count(g.PastEnd, "partition")))
+	}
+	if lags {
+		trend := "stands still"
+		if g.FallsBehind {
+			trend = "falls behind"
+		}
+		all = append(all, New(GroupLagging, node, 1, describe.Flag("--for", "10s"),
+			"group %s %s: its lag is %d records", name, trend, g.Lag))
+	}
+	return all
+}

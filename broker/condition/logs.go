@@ -1,0 +1,47 @@
+package condition
+
+import (
+	"time"
+
+	"chronik.dev/chronik/internal/advice"
+)
+
+// FailedCoordinator returns the problem of a node that cannot load a partition of an internal topic. contents names
+// what the topic stores, and diagnose is the command that examines the node's data directory.
+func FailedCoordinator(node int32, topic, contents string, cause error, diagnose advice.Step) Condition {
+	c := New(CoordinatorFailed, node, 1, diagnose.Because("on node %d", node),
+		"some %s have no coordinator, because %v", contents, cause)
+	c.Topics = []string{topic}
+	return c
+}
+
+// CorruptBatch returns the problem of a node that has read a corrupt batch which no other replica can repair.
+func CorruptBatch(node int32, topic string, index int32, offset int64, diagnose advice.Step) Condition {
+	c := New(BatchCorrupt, node, 1, diagnose.Because("on node %d", node),
+		"the batch at offset %d of %s-%d is corrupt, so consumers fail there", offset, topic, index)
+	c.Topics = []string{topic}
+	return c
+}
+
+// HangingTransaction returns the problem of a partition with an open transaction that no coordinator knows. The caller
+// sets the node.
+func HangingTransaction(topic string, index int32, producer, start int64) Condition {
+	abort := advice.Command("txn abort").Flag("--topic", topic).Flag("--partition", index).Flag("--start-offset", start)
+	c := New(TransactionHanging, 0, 1, abort.Because("abort the hanging transaction"),
+		"a hanging transaction blocks read_committed consumers of %s-%d at offset %d: no coordinator knows this "+
+			"transaction of producer %d", topic, index, start, producer)
+	c.Topics = []string{topic}
+	return c
+}
+
+// BlockedRetention returns the problem of a partition whose oldest segment, which ends before the offset end, has
+// timestamps in the future. The caller sets the node.
+func BlockedRetention(topic string, index int32, latest time.Time, end int64) Condition {
+	next := advice.Command("topic delete-records", topic).Flag("--partition", index).Flag("--before", end).
+		Because("correct the producer's clock; once no consumer needs the records before offset %d, delete them", end)
+	c := New(RetentionBlocked, 0, 1, next,
+		"retention.ms deletes nothing from %s-%d, because its oldest segment has timestamps in the future, up to %s",
+		topic, index, latest.UTC().Format("2006-01-02 15:04 UTC"))
+	c.Topics = []string{topic}
+	return c
+}

@@ -1,0 +1,118 @@
+package tui
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/tui/live"
+)
+
+// Selection says how the user has selected the cluster. The commands that the dashboard suggests must reach the same
+// cluster with the same credentials.
+type Selection struct {
+	Flags advice.Scope // those on the command line
+	// NamesBroker means that a flag, the environment or a context gives the address of a broker.
+	NamesBroker bool
+}
+
+// scope returns the flags for the commands about a node, which may be nil. It adds the node's address only if the user
+// has named no broker, because --bootstrap makes a command ignore the current context and its credentials.
+func (s Selection) scope(n *admin.Snapshot) advice.Scope {
+	scope := s.Flags
+	if !s.NamesBroker && n != nil {
+		scope.Bootstrap, _, _ = strings.Cut(n.Kafka, " ")
+	}
+	return scope
+}
+
+// bindingSource adds the flags of a Selection to the commands that the nodes suggest.
+type bindingSource struct {
+	live.Source
+	selection Selection
+}
+
+// Poll implements live.Source. It changes copies, because a recording returns its snapshots more than once.
+func (b bindingSource) Poll(ctx context.Context, req live.PollRequest) *live.Snapshot {
+	s := *b.Source.Poll(ctx, req)
+	if s.Overview == nil {
+		return &s
+	}
+	scope := b.selection.scope(s.Overview.Node)
+	overview := *s.Overview
+	overview.Diagnostics = bindDiagnostics(overview.Diagnostics, scope)
+	s.Overview = &overview
+	if s.Cluster != nil {
+		cluster := *s.Cluster
+		cluster.Diagnostics = bindDiagnostics(cluster.Diagnostics, scope)
+		s.Cluster = &cluster
+	}
+	return &s
+}
+
+func bindDiagnostics(all []admin.Diagnostic, scope advice.Scope) []admin.Diagnostic {
+	status := advice.Command("cluster status")
+	all = slices.Clone(all)
+	for i := range all {
+		next := advice.Text(all[i].Next)
+		// Nodes of earlier versions add their own address to this command.
+		if strings.HasPrefix(all[i].Next, status.Switch("--bootstrap").String()) {
+			next = status
+		}
+		all[i].Next = next.In(scope).String()
+	}
+	return all
+}
+
+// equivalentCommand returns a shell command that shows the same data as the current screen.
+func (m *Model) equivalentCommand() string {
+	n := m.node()
+	scope := m.selection.scope(n)
+	if n != nil {
+		scope.Dir = n.Directory
+	}
+	return m.equivalentStep().In(scope).Line()
+}
+
+func (m *Model) equivalentStep() advice.Step {
+	at := strings.TrimPrefix(m.address, "https://")
+	curl := func(path string) advice.Step { return advice.Program("curl").Switch("-s").Arg("http://" + at + path) }
+	// curl would need the CA and the token.
+	isOpen := !m.secure && m.selection.Flags.AdminTokenFile == ""
+	switch {
+	case m.screen == nodeID && isOpen:
+		return curl("/metrics")
+	case m.screen == eventsID && isOpen:
+		return curl("/admin/v1/events")
+	case m.screen == topicsID && m.topic != "":
+		return advice.Command("topic describe", m.topic)
+	case m.screen == topicsID:
+		return advice.Command("topic list")
+	case m.screen == groupsID && m.group != "":
+		return advice.Command("group describe", m.group)
+	case m.screen == groupsID:
+		return advice.Command("group list")
+	case m.screen == raftID:
+		return advice.Command("raft dump").Switch("--live").Arg(advice.Dir)
+	case m.screen == recoveryID:
+		if i := m.openIncident(); i != nil && i.Next != "" {
+			return advice.Text(i.Next)
+		}
+		return advice.Command("doctor").Switch("--live").Arg(advice.Dir)
+	}
+	top := advice.Command("top").Switch("--once")
+	// Like --bootstrap, --admin would make the command ignore the current context.
+	if flags := m.selection.Flags; !m.selection.NamesBroker && flags.Context == "" {
+		if m.secure {
+			at = "https://" + at
+		}
+		top = top.Flag("--admin", at).OptionalFlag("--command-config", flags.CommandConfig).
+			OptionalFlag("--admin-ca", flags.AdminCA).OptionalFlag("--admin-token-file", flags.AdminTokenFile)
+	}
+	if m.screen != overviewID {
+		top = top.Flag("--screen", screenNames[m.screen].key)
+	}
+	return top
+}

@@ -1,0 +1,30 @@
+package tui
+
+import (
+	"testing"
+
+	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/internal/advice"
+)
+
+// TestSuggestionsKeepTheContext checks that a suggestion has --bootstrap only if that does not hide a context.
+func TestSuggestionsKeepTheContext(t *testing.T) {
+	node := &admin.Snapshot{Kafka: "db1:9092 db1:9093"}
+	for want, selection := range map[string]Selection{
+		"chronik cluster status":                {NamesBroker: true},
+		"chronik cluster status --context prod": {NamesBroker: true, Flags: advice.Scope{Context: "prod"}},
+		"chronik cluster status --bootstrap db1:9092 --command-config 'my file'": {
+			Flags: advice.Scope{CommandConfig: "my file"},
+		},
+	} {
+		sent := []admin.Diagnostic{
+			{Next: "chronik cluster status"},
+			{Next: "chronik cluster status --bootstrap db1:9092"}, // by a node of an earlier version
+		}
+		for _, d := range bindDiagnostics(sent, selection.scope(node)) {
+			if d.Next != want {
+				t.Errorf("got %q, want %q", d.Next, want)
+			}
+		}
+	}
+}
