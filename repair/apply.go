@@ -33,6 +33,8 @@ type ApplyOptions struct {
 	Progress   func(done, total int64) // bytes read, and an estimated total; may be nil
 }
 
+func (o *ApplyOptions) location() Location { return Location{o.FS, o.Dir, o.Repairs} }
+
 // Outcome is the result of Apply or Undo.
 type Outcome struct {
 	ID          string              `json:"id"`
@@ -53,8 +55,9 @@ type session struct {
 	lock       interface{ Close() error }
 }
 
-func openSession(at Location, id string, now func() time.Time) (*session, error) {
-	lock, err := at.lock(true)
+// openSession locks the directory and reads the status of a repair. toChange is false for a dry run.
+func openSession(at Location, id string, toChange bool, now func() time.Time) (*session, error) {
+	lock, err := at.lock(toChange)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +74,7 @@ func openSession(at Location, id string, now func() time.Time) (*session, error)
 // ErrRefused, ErrNoSpace or an I/O error. After an error, the directory is either unchanged or partly changed. In the
 // second case, another Apply finishes the repair and Undo reverts it.
 func Apply(o ApplyOptions, p *Plan) (*Outcome, error) {
-	s, err := openSession(Location{o.FS, o.Dir, o.Repairs}, p.ID, o.Now)
+	s, err := openSession(o.location(), p.ID, true, o.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -97,26 +100,44 @@ func (p *Plan) bytesToRead() (n int64) {
 	return n
 }
 
+// hasBegun reports whether any step of the repair may be in effect.
+func (s *session) hasBegun() bool {
+	return s.status.State != datadir.RepairPreparing && s.status.State != datadir.RepairUndone
+}
+
+// checkApply returns an error unless the plan may be applied or finished. It only reads.
+func (s *session) checkApply(o ApplyOptions) error {
+	if err := s.checkSamePlan(); err != nil {
+		return err
+	}
+	switch s.status.State {
+	case datadir.RepairUndoing:
+		return fmt.Errorf("%w: an undo of this repair was interrupted; finish it first: %s", ErrRefused,
+			s.x.at.NextCommand(&s.status))
+	case datadir.RepairPreparing, datadir.RepairUndone:
+		return s.checkApplicable(o)
+	case datadir.RepairUnreadable:
+		return s.checkWithoutStatus()
+	case datadir.RepairApplying:
+		return s.checkKafkaWasBlocked()
+	}
+	return nil
+}
+
 func (s *session) apply(o ApplyOptions) (*Outcome, error) {
 	out := &Outcome{
 		ID: s.plan.ID, Verb: s.plan.Verb, State: datadir.RepairApplied, Steps: len(s.plan.Steps),
 		BackupDir: s.x.repairDir,
 	}
-	if err := s.checkSamePlan(); err != nil {
+	if err := s.checkApply(o); err != nil {
 		return nil, err
 	}
 	switch s.status.State {
 	case datadir.RepairApplied:
 		out.AlreadyDone = true
 		return out, s.unblockKafka()
-	case datadir.RepairUndoing:
-		return nil, fmt.Errorf("%w: an undo of this repair was interrupted; finish it first: %s", ErrRefused,
-			s.x.at.NextCommand(&s.status))
 	case datadir.RepairPreparing, datadir.RepairUndone:
-		// Nothing has been changed yet, so check the inputs and back up what the steps will overwrite.
-		if err := s.checkApplicable(o); err != nil {
-			return nil, err
-		}
+		// Nothing has been changed yet, so back up what the steps will overwrite.
 		if err := s.unblockKafka(); err != nil {
 			return nil, err
 		}
@@ -129,13 +150,13 @@ func (s *session) apply(o ApplyOptions) (*Outcome, error) {
 			return nil, err
 		}
 	case datadir.RepairUnreadable:
-		if err := s.recreateStatus(s.plan.Steps); err != nil {
+		if err := s.recreateStatus(); err != nil {
 			return nil, err
 		}
 	case datadir.RepairApplying:
 		// Some steps may be done, so the inputs no longer match and the backups must not be taken again. The steps are
 		// idempotent, so all of them run again.
-		if err := errors.Join(s.checkKafkaWasBlocked(), s.loadStatus()); err != nil {
+		if err := s.loadStatus(); err != nil {
 			return nil, err
 		}
 	}
@@ -191,7 +212,7 @@ func (s *session) checkKafkaWasBlocked() error {
 
 // checkSamePlan returns an error if a different plan with the same ID was already begun in this directory.
 func (s *session) checkSamePlan() error {
-	if s.status.State == datadir.RepairPreparing || s.status.State == datadir.RepairUndone {
+	if !s.hasBegun() {
 		return nil
 	}
 	begun, err := Load(s.o.FS, s.x.repairPath(planFile))
@@ -395,7 +416,8 @@ func (s *session) prepare() error {
 	}
 	// Write the undo plan last, so that its existence implies that all backups are durable.
 	undo := *s.plan
-	undo.Steps, undo.Verb = inverseSteps(s.plan.Steps), "undo "+s.plan.Verb
+	undo.Steps = inverseSteps(s.plan.Steps)
+	undo.Verb = "undo " + s.plan.Verb
 	if encoded, err = undo.Encode(); err != nil {
 		return err
 	}
@@ -482,7 +504,9 @@ func (s *session) checkDiskSpace() error {
 }
 
 func (s *session) encodeStatus(state datadir.RepairState) ([]byte, error) {
-	s.status.State, s.status.Changed, s.status.Problem = state, s.o.now().UTC(), ""
+	s.status.State = state
+	s.status.Changed = s.o.now().UTC()
+	s.status.Problem = ""
 	return json.Marshal(s.status)
 }
 
@@ -506,22 +530,28 @@ func (s *session) loadStatus() error {
 	return s.statusFile.Repair()
 }
 
-// recreateStatus replaces a status file of which both copies are damaged. The undo plan exists, so the repair may be
-// partly applied, applied or undone, and a node may have run since. It therefore continues only if every affected file
-// is in its state from before or after its step.
-func (s *session) recreateStatus(steps []Step) error {
-	for i := range steps {
-		if err := s.checkBeforeOrAfter(&steps[i]); err != nil {
+// checkWithoutStatus checks a repair whose status file is damaged in both copies. The undo plan exists, so the repair
+// may be partly applied, applied or undone, and a node may have run since. It can therefore continue only if every
+// affected file is in its state from before or after its step.
+func (s *session) checkWithoutStatus() error {
+	for i := range s.plan.Steps {
+		if err := s.checkBeforeOrAfter(&s.plan.Steps[i]); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// recreateStatus replaces a status file of which both copies are damaged.
+func (s *session) recreateStatus() error {
 	base := filepath.Join(s.x.repairDir, datadir.RepairStatusBase)
 	for _, name := range statefile.Names(base) {
 		if err := s.o.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	s.status.Verb, s.status.Begun = s.plan.Verb, s.o.now().UTC()
+	s.status.Verb = s.plan.Verb
+	s.status.Begun = s.o.now().UTC()
 	body, err := s.encodeStatus(datadir.RepairApplying)
 	if err != nil {
 		return err

@@ -13,30 +13,35 @@ import (
 
 // LoadApplied loads the plan of a repair that was begun in a directory. It returns ErrUnknownRepair if there is none.
 func (l Location) LoadApplied(id string) (*Plan, error) {
-	fsys, name := l.FS, filepath.Join(l.repairsDir(), id, planFile)
-	if !ValidID(id) {
-		return nil, fmt.Errorf("%q is not a repair ID: %w; see chronik repair status %s", id, ErrUnknownRepair,
-			l.Flags())
+	if err := l.checkID(id); err != nil {
+		return nil, err
 	}
-	if exists, err := vfs.Exists(fsys, name); err != nil {
+	name := filepath.Join(l.repairsDir(), id, planFile)
+	if exists, err := vfs.Exists(l.FS, name); err != nil {
 		return nil, err
 	} else if !exists {
 		return nil, fmt.Errorf("%s has no repair %s: %w; see chronik repair status %s", l.Dir, id, ErrUnknownRepair,
 			l.Flags())
 	}
-	return Load(fsys, name)
+	return Load(l.FS, name)
+}
+
+// checkID returns ErrUnknownRepair if id does not have the form of a repair ID.
+func (l Location) checkID(id string) error {
+	if ValidID(id) {
+		return nil
+	}
+	return fmt.Errorf("%q is not a repair ID: %w; see chronik repair status %s", id, ErrUnknownRepair, l.Flags())
 }
 
 // Undo restores the directory, byte for byte, to its state before a repair. It returns ErrStale if a file that the
 // applied repair read or wrote has changed since, for example because a node has run. Its other errors are those of
 // Apply. After an error, another Undo continues the work.
 func (l Location) Undo(id string, now func() time.Time) (*Outcome, error) {
-	if !ValidID(id) {
-		return nil, fmt.Errorf("undo: %q is not a repair ID: %w; see chronik repair status %s", id,
-			ErrUnknownRepair,
-			l.Flags())
+	if err := l.checkID(id); err != nil {
+		return nil, fmt.Errorf("undo: %w", err)
 	}
-	s, err := openSession(l, id, now)
+	s, err := openSession(l, id, true, now)
 	if err != nil {
 		return nil, err
 	}
@@ -47,15 +52,41 @@ func (l Location) Undo(id string, now func() time.Time) (*Outcome, error) {
 	return out, nil
 }
 
-func (s *session) undo() (*Outcome, error) {
-	out := &Outcome{ID: s.status.ID, Verb: s.status.Verb, State: datadir.RepairUndone, BackupDir: s.x.repairDir}
+// checkUndo returns an error unless the repair may be undone. It only reads. If the repair has begun, it sets s.plan to
+// the undo plan.
+func (s *session) checkUndo() error {
 	exists, err := vfs.Exists(s.o.FS, s.x.repairDir)
 	switch {
 	case err != nil:
-		return nil, err
+		return err
 	case !exists:
-		return nil, fmt.Errorf("%w; see chronik repair status %s", ErrUnknownRepair, s.x.at.Flags())
-	case s.status.State == datadir.RepairPreparing: // nothing has been changed
+		return fmt.Errorf("%w; see chronik repair status %s", ErrUnknownRepair, s.x.at.Flags())
+	case !s.hasBegun():
+		return nil
+	}
+	if s.plan, err = Load(s.o.FS, s.x.repairPath(datadir.RepairUndoFile)); err != nil {
+		return err
+	}
+	s.plan.Verb = strings.TrimPrefix(s.plan.Verb, "undo ")
+	switch s.status.State {
+	case datadir.RepairUnreadable:
+		return s.checkWithoutStatus()
+	case datadir.RepairApplied:
+		// A node may have run on the repaired directory. In the other states it could not start, and the files may be
+		// anywhere between two steps, so they are not compared.
+		return s.checkUnchanged(s.plan)
+	}
+	return s.checkKafkaWasBlocked()
+}
+
+func (s *session) undo() (*Outcome, error) {
+	err := s.checkUndo()
+	if err != nil {
+		return nil, err
+	}
+	out := &Outcome{ID: s.status.ID, Verb: s.status.Verb, State: datadir.RepairUndone, BackupDir: s.x.repairDir}
+	switch s.status.State {
+	case datadir.RepairPreparing: // nothing has been changed
 		out.AlreadyDone = true
 		if err := s.unblockKafka(); err != nil {
 			return nil, err
@@ -64,28 +95,13 @@ func (s *session) undo() (*Outcome, error) {
 			return nil, err
 		}
 		return out, s.o.FS.SyncDir(filepath.Dir(s.x.repairDir))
-	case s.status.State == datadir.RepairUndone:
+	case datadir.RepairUndone:
 		out.AlreadyDone = true
 		return out, s.unblockKafka()
-	}
-	undo, err := Load(s.o.FS, s.x.repairPath(datadir.RepairUndoFile))
-	if err != nil {
-		return nil, err
-	}
-	s.plan, out.Steps, out.Verb = undo, len(undo.Steps), strings.TrimPrefix(undo.Verb, "undo ")
-	s.plan.Verb = out.Verb
-	switch s.status.State {
 	case datadir.RepairUnreadable:
-		err = s.recreateStatus(undo.Steps)
-	case datadir.RepairApplied:
-		// A node may have run on the repaired directory. In the other states it could not start, and the files may be
-		// anywhere between two steps, so they are not compared.
-		if err := s.checkUnchanged(undo); err != nil {
-			return nil, err
-		}
-		err = s.loadStatus()
+		err = s.recreateStatus()
 	default:
-		err = errors.Join(s.checkKafkaWasBlocked(), s.loadStatus())
+		err = s.loadStatus()
 	}
 	if err != nil {
 		return nil, err
@@ -95,9 +111,11 @@ func (s *session) undo() (*Outcome, error) {
 	if err := s.begin(datadir.RepairUndoing); err != nil {
 		return nil, err
 	}
-	if err := s.x.run(undo.Steps); err != nil {
+	if err := s.x.run(s.plan.Steps); err != nil {
 		return nil, fmt.Errorf("%w; run the same command again to finish", err)
 	}
+	out.Verb = s.plan.Verb
+	out.Steps = len(s.plan.Steps)
 	return out, s.complete(datadir.RepairUndone)
 }
 

@@ -213,7 +213,6 @@ func TestAdvice(t *testing.T) {
 	p.Cmds["obey-remaining"] = cmdObeyRemaining
 	p.Cmds["obey-salvage"] = cmdObeySalvage
 	p.Cmds["obey-unreadable"] = cmdObeyUnreadable
-	p.Cmds["kafka-cluster"] = cmdKafkaCluster
 	runConcurrently(t, p)
 }
 

@@ -139,7 +139,7 @@ func scriptParams(dir string) testscript.Params {
 			"snap-tree": cmdSnapTree, "same-tree": cmdSameTree,
 			"plan": cmdPlan, "newest": cmdNewest, "overlap": cmdOverlap, "appears": cmdAppears, "hollow": cmdHollow,
 			"disk": cmdDisk, "fill": cmdFill, "heal": cmdHeal, "healed": cmdHealed, "balance": cmdBalance,
-			"half": cmdHalf,
+			"half": cmdHalf, "kafka-cluster": cmdKafkaCluster,
 		},
 	}
 	maps.Copy(p.Cmds, memberCmds())

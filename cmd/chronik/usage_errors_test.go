@@ -16,7 +16,7 @@ func TestMistakes(t *testing.T) {
 		"topic create": "TOPIC is missing; usage: chronik topic create TOPIC..., for example: chronik " +
 			"topic create ",
 		"repair undo --dir .":            "ID is missing",
-		"repair undo x":                  "--dir DIR is missing",
+		"repair undo x":                  "ID is missing",
 		"config set":                     "(topic NAME | group NAME | broker ID | cluster) is missing",
 		"log diff a":                     "B is missing",
 		"group reset-offsets g --to end": "--topic TOPIC or --all-topics is missing",
@@ -31,7 +31,7 @@ func TestMistakes(t *testing.T) {
 		"topic create t --partition 3":   "did you mean --partitions?",
 		"serve --datadir x":              "did you mean --data-dir?",
 		"consume --topic t":              "chronik consume has no flag --topic: TOPIC is a positional argument",
-		"wal verify --data-dir d":        "PATH is a positional argument",
+		"wal verify --path d":            "PATH is a positional argument",
 		"consume t --max-messages 3":     "did you mean --count?",
 		"topic create -xyz": "put a name that starts with a dash after --, for example: chronik topic " +
 			"create -- -xyz",
@@ -49,7 +49,7 @@ func TestMistakes(t *testing.T) {
 		"acl allow alice read --topic t":    "has no flag --topic: use topic:NAME",
 		"user add alice":                    "did you mean chronik user set?",
 		"top extra":                         "takes no arguments",
-		"wal truncate --at 1":               "--dir DIR is missing",
+		"wal truncate --at 1":               "DIR is missing",
 	} {
 		var out bytes.Buffer
 		if code := run(strings.Fields(line), strings.NewReader(""), &out, &out); code != output.ExitUsage ||

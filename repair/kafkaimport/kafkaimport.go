@@ -109,6 +109,41 @@ type importer struct {
 // I/O error. After an error, Out is removed. After a crash, Out may exist without an identity.
 func Run(o Options) (*Report, error) {
 	started := time.Now()
+	im, err := planImport(o, started)
+	if err != nil {
+		return nil, err
+	}
+	if err := im.FS.Mkdir(im.Out); err != nil {
+		return nil, fmt.Errorf("create the output directory: %w", err)
+	}
+	if err := im.build(); err != nil {
+		return nil, errors.Join(err, vfs.RemoveAll(im.FS, im.Out))
+	}
+	im.report.Seconds = time.Since(started).Seconds()
+	return im.report, nil
+}
+
+// Preview plans an import as Run does and returns its errors, but writes nothing.
+func Preview(o Options) (*replay.Preview, error) {
+	im, err := planImport(o, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	p := replay.NewPreview(im.Out, im.Dirs...)
+	p.Lost = im.report.Lost
+	p.Notes = im.report.Notes
+	for _, plan := range im.plans {
+		if !metadata.IsCoordinatorTopic(plan.topic) {
+			p.Partitions = append(p.Partitions, replay.PartitionPreview{
+				Topic: plan.topic, Partition: plan.index, Target: plan.topic, From: plan.start, To: plan.end,
+			})
+		}
+	}
+	return p, nil
+}
+
+// planImport does the part of an import that only reads.
+func planImport(o Options, started time.Time) (*importer, error) {
 	o.Out = filepath.Clean(o.Out)
 	im := &importer{Options: o, source: vfs.ReadOnly(o.FS, func(int) {}), now: started.UnixMilli(), report: &Report{
 		Sources: o.Dirs, Out: o.Out, Identity: newIdentity(o.NodeID), Partitions: []PartitionReport{},
@@ -129,14 +164,7 @@ func Run(o Options) (*Report, error) {
 	if lost := im.report.Lost; len(lost) > 0 && !o.SkipDamaged {
 		return nil, &replay.DamageError{Dir: o.Dirs[0], Lost: lost}
 	}
-	if err := o.FS.Mkdir(o.Out); err != nil {
-		return nil, fmt.Errorf("create the output directory: %w", err)
-	}
-	if err := im.build(); err != nil {
-		return nil, errors.Join(err, vfs.RemoveAll(o.FS, o.Out))
-	}
-	im.report.Seconds = time.Since(started).Seconds()
-	return im.report, nil
+	return im, nil
 }
 
 // plan reads the sources, and decides what the new directory will hold.

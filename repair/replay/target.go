@@ -96,37 +96,49 @@ type topicSpec struct {
 // ensureTopics checks that every topic exists in the target with enough partitions. If create is set, it creates
 // missing topics.
 func (t *target) ensureTopics(ctx context.Context, specs []*topicSpec, create bool) error {
+	missing, err := t.checkTopics(ctx, specs, create)
+	if err != nil {
+		return err
+	}
+	for _, spec := range missing {
+		if err := t.createTopic(ctx, spec); err != nil {
+			return err
+		}
+	}
+	t.noteTimestampTypes(ctx, specs)
+	return nil
+}
+
+// checkTopics checks that the target's topics have enough partitions, and returns the missing topics. A missing topic
+// is an error unless create is set.
+func (t *target) checkTopics(ctx context.Context, specs []*topicSpec, create bool) (missing []*topicSpec, err error) {
 	names := make([]string, len(specs))
 	for i, w := range specs {
 		names[i] = w.target
 	}
 	found, err := t.adm.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
-		return wrapUnreachable(err)
+		return nil, wrapUnreachable(err)
 	}
 	for _, w := range specs {
 		d := found[w.target]
 		switch {
 		case errors.Is(d.Err, kerr.UnknownTopicOrPartition) && create:
-			if err := t.createTopic(ctx, w); err != nil {
-				return err
-			}
-			continue
+			missing = append(missing, w)
 		case errors.Is(d.Err, kerr.UnknownTopicOrPartition):
-			return fmt.Errorf("topic %s: %w in the target; create it with %s, or pass --create", w.target,
+			return nil, fmt.Errorf("topic %s: %w in the target; create it with %s, or pass --create", w.target,
 				ErrNoTopic, humanize.Count(w.partitions, "partition"))
 		case d.Err != nil:
-			return fmt.Errorf("topic %s of the target: %w", w.target, d.Err)
+			return nil, fmt.Errorf("topic %s of the target: %w", w.target, d.Err)
 		case int32(len(d.Partitions)) <= w.highest:
 			// Only partitions that have records need to exist in the target.
-			return fmt.Errorf("%w: topic %s of the target has %s, but the source needs %d; add partitions "+
+			return nil, fmt.Errorf("%w: topic %s of the target has %s, but the source needs %d; add partitions "+
 				"(chronik topic alter, kafka-topics.sh --alter), or replay into a new topic with --topic %s=NAME "+
 				"--create", ErrRefused, w.target, humanize.Count(len(d.Partitions), "partition"),
 				w.highest+1, w.topic)
 		}
 	}
-	t.noteTimestampTypes(ctx, specs)
-	return nil
+	return missing, nil
 }
 
 // createTopic creates a topic with the source's configuration. It always uses CreateTime, so that the records keep

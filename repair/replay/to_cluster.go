@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -118,6 +119,35 @@ type clusterReplay struct {
 // example for too few partitions or the resume file of a different replay), an error of the target, or an I/O error.
 func ToCluster(ctx context.Context, o ClusterOptions) (*ClusterReport, error) {
 	began := time.Now()
+	r, err := openClusterReplay(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	defer r.t.client.Close()
+	// The source is scanned before any topic is created, so that a damaged source leaves the target unchanged.
+	if err := r.checkSource(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.prepareTarget(ctx); err != nil {
+		return nil, err
+	}
+	finished := r.state.Done
+	var sent int64
+	if !finished {
+		sent, err = r.send(ctx)
+	}
+	if err = errors.Join(err, r.resume.close()); err != nil {
+		return nil, err
+	}
+	report := r.buildReport()
+	report.Finished = finished
+	report.Sent = sent
+	report.Seconds = time.Since(began).Seconds()
+	return report, nil
+}
+
+// openClusterReplay opens the source and connects to the target. The caller closes the target's client.
+func openClusterReplay(ctx context.Context, o ClusterOptions) (*clusterReplay, error) {
 	r := &clusterReplay{o: o, byPart: map[logstate.Identity]*partitionQueue{}}
 	if r.o.Timeout == 0 {
 		r.o.Timeout = 2 * time.Minute
@@ -132,30 +162,23 @@ func ToCluster(ctx context.Context, o ClusterOptions) (*ClusterReport, error) {
 	if r.t, err = connect(ctx, o.Address, o.Client); err != nil {
 		return nil, err
 	}
-	defer r.t.client.Close()
+	return r, nil
+}
+
+// checkSource selects the partitions to replay and reads them.
+func (r *clusterReplay) checkSource(ctx context.Context) error {
 	if err := r.planTopics(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if len(r.queues) == 0 {
-		return nil, fmt.Errorf("%s: %w: it has no topic to replay", r.s.dir, ErrNoTopic)
+		return fmt.Errorf("%s: %w: it has no topic to replay", r.s.dir, ErrNoTopic)
 	}
-	// The source is scanned before any topic is created, so that a damaged source leaves the target unchanged.
-	if err := r.scanSource(); err != nil {
-		return nil, err
-	}
-	if err := r.prepareTarget(ctx); err != nil {
-		return nil, err
-	}
-	finished, sent := r.state.Done, int64(0)
-	if !finished {
-		sent, err = r.send(ctx)
-	}
-	if err = errors.Join(err, r.resume.close()); err != nil {
-		return nil, err
-	}
-	report := r.buildReport()
-	report.Finished, report.Sent, report.Seconds = finished, sent, time.Since(began).Seconds()
-	return report, nil
+	return r.scanSource()
+}
+
+// resumePath returns the path of the resume file.
+func (r *clusterReplay) resumePath() string {
+	return cmp.Or(r.o.Resume, fmt.Sprintf("chronik-replay-%.8s.resume", ident.Hex(r.s.id.DirectoryID)))
 }
 
 // planTopics selects the topics and their target names, and creates a queue for each of their partitions.
@@ -289,10 +312,7 @@ func (r *clusterReplay) prepareTarget(ctx context.Context) error {
 			l.content.sum.Sum(nil))
 	}
 	want.Source.Fingerprint = hex.EncodeToString(sum.Sum(nil))
-	path := r.o.Resume
-	if path == "" {
-		path = fmt.Sprintf("chronik-replay-%.8s.resume", want.Source.Directory)
-	}
+	path := r.resumePath()
 	r.o.Resume = path
 	resume, have, err := loadResume(r.o.FS, path)
 	if err != nil {

@@ -120,14 +120,11 @@ type dirReplay struct {
 // it.
 func ToDir(o DirOptions) (*DirReport, error) {
 	started := time.Now()
-	o.Dir, o.Out = filepath.Clean(o.Dir), filepath.Clean(o.Out)
-	if exists, err := vfs.Exists(o.FS, o.Out); err != nil {
+	r, err := newDirReplay(o)
+	if err != nil {
 		return nil, err
-	} else if exists {
-		return nil, fmt.Errorf("%w: %s already exists and is not overwritten; choose a new name", ErrRefused, o.Out)
 	}
-	r := &dirReplay{o: o, disk: newFailingDisk(o.FS, o.Dir), sources: map[*sourcePartition]*digest{}}
-	err := r.replay()
+	err = r.replay()
 	if r.mayFollowFromFailedRead(err) || (o.SkipDamaged && isLostState(err)) {
 		if !o.SkipDamaged {
 			err = r.checkIntact()
@@ -146,8 +143,20 @@ func ToDir(o DirOptions) (*DirReport, error) {
 	return r.report, nil
 }
 
-// replay checks the source and builds the copy.
-func (r *dirReplay) replay() (err error) {
+// newDirReplay prepares a replay. It returns ErrRefused if Out exists.
+func newDirReplay(o DirOptions) (*dirReplay, error) {
+	o.Dir = filepath.Clean(o.Dir)
+	o.Out = filepath.Clean(o.Out)
+	if exists, err := vfs.Exists(o.FS, o.Out); err != nil {
+		return nil, err
+	} else if exists {
+		return nil, fmt.Errorf("%w: %s already exists and is not overwritten; choose a new name", ErrRefused, o.Out)
+	}
+	return &dirReplay{o: o, disk: newFailingDisk(o.FS, o.Dir), sources: map[*sourcePartition]*digest{}}, nil
+}
+
+// checkSource opens and reads the source.
+func (r *dirReplay) checkSource() (err error) {
 	if r.s, err = openSource(r.disk, r.o.Dir, r.addProgress); err != nil {
 		return err
 	}
@@ -155,7 +164,12 @@ func (r *dirReplay) replay() (err error) {
 	if err := r.scanSource(); err != nil {
 		return err
 	}
-	if err := r.checkIntact(); err != nil {
+	return r.checkIntact()
+}
+
+// replay checks the source and builds the copy.
+func (r *dirReplay) replay() error {
+	if err := r.checkSource(); err != nil {
 		return err
 	}
 	if err := r.createOut(); err != nil {

@@ -73,7 +73,7 @@ func (o *logVerifyOptions) run(a *output.App, path string) error {
 func newLogReindex(a *output.App) *cobra.Command {
 	var only string
 	cmd := &cobra.Command{
-		Use:   "reindex --dir DIR",
+		Use:   "reindex DIR",
 		Short: "Rebuild the indexes, checksums and metadata files of partition logs",
 		Long: `Rebuild the files that are derived from the record batches and the checkpoint:
   .index, .timeindex       byte for byte as the broker writes them
@@ -91,9 +91,9 @@ missing, zeroed or contradict the batches, and a damaged leader-epoch-checkpoint
 
 Exit codes: 0 planned or applied, 5 the node is running, 8 the files have changed since the plan was
 made, 9 out of disk space.`,
-		Example: `  chronik log reindex --dir ./chronik-data
-  chronik log reindex --dir ./chronik-data --partition orders-0 --apply`,
-		Args: cobra.NoArgs,
+		Example: `  chronik log reindex ./chronik-data
+  chronik log reindex ./chronik-data --partition orders-0 --apply`,
+		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVar(&only, "partition", "", "reindex only this `TOPIC-PARTITION`")
 	return planCommand(a, forKafkaToo(cmd), func(d *repair.Draft) error {

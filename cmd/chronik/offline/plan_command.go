@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,6 +26,7 @@ type planOptions struct {
 	dir        string
 	repairs    string
 	apply      bool
+	dryRun     bool
 	acceptLoss int64
 	planOut    string
 	accepted   bool // --accept-loss was given
@@ -36,7 +38,8 @@ type planOptions struct {
 // system. The command's own flags may be added before or after this call.
 func planCommand(a *output.App, cmd *cobra.Command, plan func(*repair.Draft) error) *cobra.Command {
 	c := &planOptions{}
-	c.addDirFlag(cmd)
+	c.addRepairsFlag(cmd)
+	dryRunFlag(cmd, &c.dryRun)
 	cmd.Flags().BoolVar(&c.apply, "apply", false, "apply the plan; without this flag it is only printed")
 	cmd.Flags().StringVar(&c.planOut, "plan-out", "", "also write the plan to a new `FILE`, for 'chronik repair apply'")
 	c.addLossFlag(cmd)
@@ -59,10 +62,7 @@ func raftPlanCommand(a *output.App, cmd *cobra.Command, plan func(*repair.Draft)
 	})
 }
 
-func (opts *planOptions) addDirFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.dir, "dir", "", "data directory `DIR`; its node must be stopped")
-	_ = cmd.MarkFlagRequired("dir") // fails only for a flag that does not exist
-	_ = cmd.MarkFlagDirname("dir")
+func (opts *planOptions) addRepairsFlag(cmd *cobra.Command) {
 	if cmd.Annotations[worksOnKafka] != "" {
 		cmd.Flags().StringVar(&opts.repairs, "repairs", "",
 			"for an Apache Kafka directory: keep plans and backups in `PATH` (default DIR.repairs)")
@@ -72,7 +72,7 @@ func (opts *planOptions) addDirFlag(cmd *cobra.Command) {
 // worksOnKafka is the annotation of the commands that also change Apache Kafka's log directories.
 const worksOnKafka = "works-on-kafka"
 
-// forKafkaToo marks a command that also changes Apache Kafka's log directories. It must be called before addDirFlag.
+// forKafkaToo marks a command that also changes Apache Kafka's log directories. Call it before addRepairsFlag.
 func forKafkaToo(cmd *cobra.Command) *cobra.Command {
 	cmd.Annotations = map[string]string{worksOnKafka: "true"}
 	return cmd
@@ -107,18 +107,14 @@ func (v *lossValue) Set(text string) error {
 	return nil
 }
 
-// recordInvocation saves the command's name and arguments, which are stored in the plan.
+// recordInvocation saves the command's name and arguments, which are stored in the plan. The first argument
+// is the directory.
 func (opts *planOptions) recordInvocation(cmd *cobra.Command, args []string) {
 	opts.accepted = cmd.Flags().Changed("accept-loss")
-	opts.verb = strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
-	opts.args = append([]string{}, args...)
-	for _, f := range flagsGiven(cmd) {
-		switch name, _, _ := strings.Cut(f, "="); name {
-		case "--dir", "--repairs", "--apply", "--accept-loss", "--plan-out", "--output":
-		default:
-			opts.args = append(opts.args, f)
-		}
-	}
+	opts.verb = verbOf(cmd)
+	opts.dir = args[0]
+	opts.args = slices.Concat(args[1:],
+		flagsGiven(cmd, "dir", "repairs", "apply", "dry-run", "accept-loss", "plan-out", "output"))
 }
 
 // commandLine returns the command as it was invoked, without --apply.
@@ -203,18 +199,32 @@ type stepOutline struct {
 }
 
 func outlineOf(p *repair.Plan) *planOutline {
-	o := &planOutline{Plan: *p, Inputs: len(p.Inputs), Steps: []stepOutline{}}
-	for i := range p.Steps {
-		s := &p.Steps[i]
+	return &planOutline{Plan: *p, Inputs: len(p.Inputs), Steps: outlineSteps(p.Steps)}
+}
+
+func outlineSteps(steps []repair.Step) []stepOutline {
+	out := []stepOutline{}
+	for i := range steps {
+		s := &steps[i]
 		step := stepOutline{Op: s.Op, File: s.File, To: s.To, Before: s.Before, After: s.After}
 		for j := range s.Pieces {
 			if s.Op != repair.OpSplice || s.Pieces[j].Data != nil {
 				step.Bytes += s.Pieces[j].Length
 			}
 		}
-		o.Steps = append(o.Steps, step)
+		out = append(out, step)
 	}
-	return o
+	return out
+}
+
+func writeSteps(w io.Writer, steps []stepOutline) {
+	for i, s := range steps {
+		if i == maxPrintedSteps && len(steps) > maxPrintedSteps+1 {
+			printLine(w, "  and %d more; -o json lists them", len(steps)-i)
+			break
+		}
+		printLine(w, "  %s", s)
+	}
 }
 
 func (p planResult) writeText(w io.Writer) error {
@@ -257,13 +267,7 @@ func (p *planOutline) writeText(w io.Writer) error {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
 	fmt.Fprintf(w, "Steps (%s will be checked again before the first step):\n", output.Pluralize(p.Inputs, "input"))
-	for i, s := range p.Steps {
-		if i == maxPrintedSteps && len(p.Steps) > maxPrintedSteps+1 {
-			fmt.Fprintf(w, "  and %d more; -o json lists them\n", len(p.Steps)-i)
-			break
-		}
-		fmt.Fprintf(w, "  %s\n", s)
-	}
+	writeSteps(w, p.Steps)
 	if len(p.Loss)+len(p.GroupOffsets) == 0 {
 		fmt.Fprintln(w, "Loss: nothing")
 	} else if p.LossTotal == repair.LossUnknown {

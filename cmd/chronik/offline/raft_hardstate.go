@@ -39,7 +39,7 @@ shows every copy, which one the node would use at startup, and why.`,
 
 func newHardStateRepair(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "repair --dir DIR",
+		Use:   "repair DIR",
 		Short: "Rebuild the damaged Raft state of a single node",
 		Long: `Rebuild the Raft state of a node that is the only member of its controller quorum and cannot start
 because of damage that 'chronik raft verify' reports. The new HardState has a term higher than any
@@ -56,9 +56,9 @@ to elect a second leader. Start the node instead: it rejoins as a learner.
 
 Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refused, 8 the files have
 changed since the plan was made, 9 out of disk space.`,
-		Example: `  chronik raft hardstate repair --dir ./chronik-data
-  chronik raft hardstate repair --dir ./chronik-data --apply`,
-		Args: cobra.NoArgs,
+		Example: `  chronik raft hardstate repair ./chronik-data
+  chronik raft hardstate repair ./chronik-data --apply`,
+		Args: cobra.ExactArgs(1),
 	}
 	return raftPlanCommand(a, cmd, repair.RepairRaftState)
 }

@@ -2,7 +2,6 @@ package offline
 
 import (
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -33,25 +32,41 @@ The procedure, which docs/recovery/incidents.md describes in full:
   3.  Create a plan, and review what it may lose (plan).
   4.  Apply the plan to each survivor (apply), and check the result (verify).
   5.  Start the survivors, then an empty node for each lost one.`,
-		Example: `  chronik recover collect --dir /var/lib/chronik --out survivors.json
+		Example: `  chronik recover collect /var/lib/chronik --out survivors.json
   chronik recover plan --out plan.json survivors.json
-  chronik recover apply --dir /var/lib/chronik plan.json`,
+  chronik recover apply /var/lib/chronik plan.json`,
 		GroupID: usage.GroupRecover,
 	}
 	return usage.CommandGroup(cmd, newRecoverCollect(a), newRecoverPlan(a), newRecoverApply(a), newRecoverVerify(a))
 }
 
-// outFlag adds --out, the path of a new file. It is distinct from -o, which selects the output format.
-func outFlag(cmd *cobra.Command, out *string, what string) {
-	cmd.Flags().StringVar(out, "out", "", "write "+what+" to a new `FILE`")
+// outFile holds the flags of a command that writes a new file.
+type outFile struct {
+	name   string
+	dryRun bool
+	cmd    *cobra.Command
+}
+
+// addFlags adds --dry-run and --out, which is distinct from -o, the output format.
+func (o *outFile) addFlags(cmd *cobra.Command, what string) {
+	o.cmd = cmd
+	cmd.Flags().StringVar(&o.name, "out", "", "write "+what+" to a new `FILE`")
 	_ = cmd.MarkFlagRequired("out") // fails only for a flag that does not exist
+	dryRunFlag(cmd, &o.dryRun)
+}
+
+// fileSystem returns where to write the file. A dry run writes it to memory, and fails too if the file exists.
+func (o *outFile) fileSystem() vfs.FS {
+	if o.dryRun {
+		return vfs.NewOverlay(vfs.OS)
+	}
+	return vfs.OS
 }
 
 func newRecoverCollect(a *output.App) *cobra.Command {
-	var dirs []string
-	var out string
+	var out outFile
 	cmd := &cobra.Command{
-		Use:   "collect --dir DIR... --out FILE",
+		Use:   "collect DIR... --out FILE",
 		Short: "Collect the state of the surviving nodes",
 		Long: `Read the data directories of stopped nodes and write their state to a file: the node's identity, its
 Raft term, vote, commit index, last entry and membership, the cluster metadata, and the end offset
@@ -61,20 +76,17 @@ If the survivors are on different hosts, run this command on each host and pass 
 'chronik recover plan'.
 
 Exit codes: 0 success, 5 a node is running.`,
-		Example: `  chronik recover collect --dir /var/lib/chronik --out survivors.json
-  chronik recover collect --dir ./node-7 --dir ./node-11 --out survivors.json`,
-		Args: cobra.ArbitraryArgs,
-		RunE: func(_ *cobra.Command, args []string) error { return recoverCollect(a, append(dirs, args...), out) },
+		Example: `  chronik recover collect /var/lib/chronik --out survivors.json
+  chronik recover collect ./node-7 ./node-11 --out survivors.json`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error { return recoverCollect(a, args, &out) },
 	}
-	cmd.Flags().StringArrayVar(&dirs, "dir", nil, "data directory `DIR` of a survivor; repeatable")
-	_ = cmd.MarkFlagRequired("dir")
-	_ = cmd.MarkFlagDirname("dir")
-	outFlag(cmd, &out, "the collected state")
+	out.addFlags(cmd, "the collected state")
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.CreatesOutput)
 }
 
-func recoverCollect(a *output.App, dirs []string, out string) error {
+func recoverCollect(a *output.App, dirs []string, out *outFile) error {
 	var all []*quorum.Survivor
 	for _, dir := range dirs {
 		s, err := quorum.Collect(vfs.OS, dir, time.Now())
@@ -83,7 +95,7 @@ func recoverCollect(a *output.App, dirs []string, out string) error {
 		}
 		all = append(all, s)
 	}
-	if err := quorum.SaveSurvivors(vfs.OS, out, all); err != nil {
+	if err := quorum.SaveSurvivors(out.fileSystem(), out.name, all); err != nil {
 		return err
 	}
 	text := &survivorsText{out: out}
@@ -93,7 +105,7 @@ func recoverCollect(a *output.App, dirs []string, out string) error {
 			return err
 		}
 	}
-	return p.Close(map[string]any{"survivors": len(all), "file": out})
+	return p.Close(map[string]any{"survivors": len(all), "file": out.name, "dry_run": out.dryRun})
 }
 
 // survivorItem prints a survivor without its serialized metadata.
@@ -111,7 +123,7 @@ func (s survivorItem) MarshalJSON() ([]byte, error) {
 	return b, err
 }
 
-type survivorsText struct{ out string }
+type survivorsText struct{ out *outFile }
 
 func (*survivorsText) Item(w io.Writer, item any) error {
 	s, ok := item.(survivorItem)
@@ -137,14 +149,17 @@ func (*survivorsText) Item(w io.Writer, item any) error {
 }
 
 func (t *survivorsText) Summary(w io.Writer, _ any) error {
+	if t.out.dryRun {
+		return writeUnchanged(w, withoutDryRun(t.out.cmd))
+	}
 	_, err := fmt.Fprintf(w,
-		"Written to %s. Once you have collected from all survivors: chronik recover plan --out plan.json %s\n", t.out,
-		advice.Quote(t.out))
+		"Written to %s. Once you have collected from all survivors: chronik recover plan --out plan.json %s\n",
+		t.out.name, advice.Quote(t.out.name))
 	return err
 }
 
 func newRecoverPlan(a *output.App) *cobra.Command {
-	var out string
+	var out outFile
 	cmd := &cobra.Command{
 		Use:   "plan --out PLAN SURVIVORS...",
 		Short: "Plan the recovery and report what it may lose",
@@ -160,14 +175,14 @@ election. If no survivor has a replica, the partition is lost.
 Exit codes: 0 planned, 7 refused: the survivors are a majority, or are not from the same quorum.`,
 		Example: `  chronik recover plan --out plan.json survivors.json`,
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    func(_ *cobra.Command, args []string) error { return recoverPlan(a, args, out) },
+		RunE:    func(_ *cobra.Command, args []string) error { return recoverPlan(a, args, &out) },
 	}
-	outFlag(cmd, &out, "the plan")
+	out.addFlags(cmd, "the plan")
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.CreatesOutput)
 }
 
-func recoverPlan(a *output.App, files []string, out string) error {
+func recoverPlan(a *output.App, files []string, out *outFile) error {
 	var all []*quorum.Survivor
 	for _, name := range files {
 		some, err := quorum.LoadSurvivors(vfs.OS, name)
@@ -185,7 +200,7 @@ func recoverPlan(a *output.App, files []string, out string) error {
 	if err != nil {
 		return err
 	}
-	if err := r.Save(vfs.OS, out); err != nil {
+	if err := r.Save(out.fileSystem(), out.name); err != nil {
 		return err
 	}
 	brief := *r
@@ -196,7 +211,7 @@ func recoverPlan(a *output.App, files []string, out string) error {
 // recoveryText is a recovery plan prepared for printing.
 type recoveryText struct {
 	*quorum.Recovery
-	file      string
+	out       *outFile
 	survivors []*quorum.Survivor
 }
 
@@ -240,6 +255,9 @@ func (r recoveryText) writeText(w io.Writer) error {
 	for _, line := range r.Caveats {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
+	if r.out.dryRun {
+		return printLine(w, "Nothing was changed. To write the plan: %s", withoutDryRun(r.out.cmd))
+	}
 	fmt.Fprintf(w, "Nothing was changed. To do it, on each survivor:\n")
 	for _, m := range r.Survivors {
 		dir := "DIR"
@@ -248,7 +266,7 @@ func (r recoveryText) writeText(w io.Writer) error {
 				dir = advice.Quote(s.Path)
 			}
 		}
-		fmt.Fprintf(w, "  %s: chronik recover apply --dir %s %s\n", m, dir, advice.Quote(r.file))
+		fmt.Fprintf(w, "  %s: chronik recover apply --dir %s %s\n", m, dir, advice.Quote(r.out.name))
 	}
 	return nil
 }
@@ -256,7 +274,7 @@ func (r recoveryText) writeText(w io.Writer) error {
 func newRecoverApply(a *output.App) *cobra.Command {
 	var r *quorum.Recovery
 	cmd := &cobra.Command{
-		Use:   "apply --dir DIR PLAN",
+		Use:   "apply DIR PLAN",
 		Short: "Apply a recovery plan to one survivor",
 		Long: `Apply a recovery plan to one surviving node.
 
@@ -276,14 +294,14 @@ Exit codes:
   7  refused: --accept-loss is missing, or DIR does not belong to a survivor
   8  DIR has changed since its state was collected
   9  out of disk space`,
-		Example: `  chronik recover apply --dir /var/lib/chronik plan.json
-  chronik recover apply --dir /var/lib/chronik --apply --accept-loss unknown plan.json`,
-		Args: cobra.ExactArgs(1),
+		Example: `  chronik recover apply /var/lib/chronik plan.json
+  chronik recover apply /var/lib/chronik --apply --accept-loss unknown plan.json`,
+		Args: cobra.ExactArgs(2),
 	}
 	cmd = planCommand(a, cmd, func(d *repair.Draft) error { return repair.ApplyQuorumRecovery(d, r) })
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if r, err = quorum.LoadRecovery(vfs.OS, args[0]); err != nil {
+		if r, err = quorum.LoadRecovery(vfs.OS, args[1]); err != nil {
 			return err
 		}
 		return run(cmd, args)
@@ -292,22 +310,21 @@ Exit codes:
 }
 
 func newRecoverVerify(a *output.App) *cobra.Command {
-	var dirs []string
 	cmd := &cobra.Command{
-		Use:   "verify --dir DIR... PLAN",
+		Use:   "verify DIR... PLAN",
 		Short: "Check that the survivors match the recovery plan",
 		Long: `Compare the data directories of survivors with the plan. Run it after 'chronik recover apply',
 before or after the nodes have been started. It checks the recovery epoch and the quorum's
 membership, that no removed node is still a member, and that no partition is shorter than before.
 
 Exit codes: 0 intact, 3 something is missing, 5 a node is running.`,
-		Example: `  chronik recover verify --dir /var/lib/chronik plan.json`,
-		Args:    cobra.ExactArgs(1),
-		RunE:    func(_ *cobra.Command, args []string) error { return recoverVerify(a, dirs, args[0]) },
+		Example: `  chronik recover verify /var/lib/chronik plan.json`,
+		Args:    cobra.MinimumNArgs(2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			last := len(args) - 1
+			return recoverVerify(a, args[:last], args[last])
+		},
 	}
-	cmd.Flags().StringArrayVar(&dirs, "dir", nil, "data directory `DIR` of a survivor; repeatable")
-	_ = cmd.MarkFlagRequired("dir")
-	_ = cmd.MarkFlagDirname("dir")
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ReadOnly)
 }
@@ -350,20 +367,15 @@ func (verdictText) Item(w io.Writer, item any) error {
 	if len(v.Problems) > 0 {
 		state = "NOT intact"
 	}
-	var errs []error
-	printLine := func(format string, args ...any) {
-		_, err := fmt.Fprintf(w, format+"\n", args...)
-		errs = append(errs, err)
-	}
-	printLine("%s: %s: %s, recovery epoch %d, voters %v, %s at least as long as before", v.Path, v.Member,
+	err := printLine(w, "%s: %s: %s, recovery epoch %d, voters %v, %s at least as long as before", v.Path, v.Member,
 		state, v.Epoch, v.Voters, output.Pluralize(v.Partitions, "partition"))
 	for _, line := range v.Problems {
-		printLine("  %s", line)
+		printLine(w, "  %s", line)
 	}
 	for _, line := range v.FollowUps {
-		printLine("  remaining step: %s", line)
+		printLine(w, "  remaining step: %s", line)
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 func (verdictText) Summary(io.Writer, any) error { return nil }

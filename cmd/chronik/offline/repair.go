@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -42,7 +41,7 @@ const keepUnprovenUsage = "also keep batches inside damage, and commit transacti
 
 func newRepairPlan(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "plan --dir DIR",
+		Use:   "plan DIR",
 		Short: "Plan the repair of a damaged data directory",
 		Long: `Plan the repairs that are possible without other nodes:
   -  Rebuild the identity file (cluster and node IDs), the checkpoint or the WAL manifest (the list
@@ -68,10 +67,10 @@ plan that would rebuild a member's Raft state is refused.
 
 Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refused (for example,
 --accept-loss is missing), 8 the files have changed since the plan was made, 9 out of disk space.`,
-		Example: `  chronik repair plan --dir ./chronik-data --plan-out plan.json
-  chronik repair apply --dir ./chronik-data plan.json
-  chronik repair plan --dir /var/lib/kafka/data --from /mnt/broker2/data`,
-		Args: cobra.NoArgs,
+		Example: `  chronik repair plan ./chronik-data --plan-out plan.json
+  chronik repair apply ./chronik-data plan.json
+  chronik repair plan /var/lib/kafka/data --from /mnt/broker2/data`,
+		Args: cobra.ExactArgs(1),
 	}
 	from := cmd.Flags().StringArray("from", nil,
 		"restore damaged batches from `DIR`: the node's wal/, or another Apache Kafka broker's log directory")
@@ -86,23 +85,32 @@ Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refuse
 func newRepairApply(a *output.App) *cobra.Command {
 	c := &planOptions{}
 	cmd := &cobra.Command{
-		Use:   "apply --dir DIR PLAN",
+		Use:   "apply DIR PLAN",
 		Short: "Apply a plan, or finish an interrupted repair",
 		Long: `PLAN is a file written with --plan-out, or the ID of an interrupted repair of this directory.
 
 Exit codes: 0 applied, 5 the node is running, 7 the plan requires --accept-loss, 8 the directory has
 changed since the plan was created, 9 out of disk space.`,
-		Example: `  chronik repair apply --dir ./chronik-data plan.json
-  chronik repair apply --dir ./chronik-data --accept-loss 120 plan.json`,
-		Args: cobra.ExactArgs(1),
+		Example: `  chronik repair apply ./chronik-data plan.json
+  chronik repair apply ./chronik-data --accept-loss 120 plan.json`,
+		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c.recordInvocation(cmd, args)
-			plan, err := loadPlan(c.location(), args[0])
+			plan, err := loadPlan(c.location(), args[1])
 			if err != nil {
 				return err
 			}
-			bar, options := a.NewProgress(), c.applyOptions()
+			bar := a.NewProgress()
+			options := c.applyOptions()
 			options.Progress = bar.Update
+			if c.dryRun {
+				preview, err := repair.PreviewApply(options, plan)
+				bar.Clear()
+				if err != nil {
+					return err
+				}
+				return printRepairPreview(a, cmd, preview, outlineOf(plan))
+			}
 			out, err := repair.Apply(options, plan)
 			bar.Clear()
 			if err != nil {
@@ -111,10 +119,40 @@ changed since the plan was created, 9 out of disk space.`,
 			return output.PrintDocument(a, "repair-outcome", *out, outcomeText(c.location()))
 		},
 	}
-	c.addDirFlag(forKafkaToo(cmd))
+	c.addRepairsFlag(forKafkaToo(cmd))
 	c.addLossFlag(cmd)
+	dryRunFlag(cmd, &c.dryRun)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesDir)
+}
+
+// repairPreview is the output of `repair apply --dry-run` and `repair undo --dry-run`.
+type repairPreview struct {
+	ID    string              `json:"id"`
+	Verb  string              `json:"verb"`
+	State datadir.RepairState `json:"state"`          // the current state of the repair
+	Steps []stepOutline       `json:"steps"`          // empty if there is nothing to do
+	Plan  *planOutline        `json:"plan,omitempty"` // only for apply
+}
+
+func printRepairPreview(a *output.App, cmd *cobra.Command, preview *repair.Preview, plan *planOutline) error {
+	out := repairPreview{
+		ID: preview.ID, Verb: preview.Verb, State: preview.State, Steps: outlineSteps(preview.Steps), Plan: plan,
+	}
+	return output.PrintDocument(a, "repair-dry-run", out, func(p repairPreview, w io.Writer) error {
+		switch {
+		case len(p.Steps) == 0:
+			return printLine(w, "The state of repair %s is %q, so no file needs to be changed.", p.ID, p.State)
+		case p.Plan != nil:
+			if err := p.Plan.writeText(w); err != nil {
+				return err
+			}
+		default:
+			printLine(w, "Undo of %s %s. Steps:", p.Verb, p.ID)
+			writeSteps(w, p.Steps)
+		}
+		return writeUnchanged(w, withoutDryRun(cmd))
+	})
 }
 
 // loadPlan reads a plan from a file, or from the data directory if name is a repair ID.
@@ -128,7 +166,7 @@ func loadPlan(at repair.Location, name string) (*repair.Plan, error) {
 func newRepairUndo(a *output.App) *cobra.Command {
 	c := &planOptions{}
 	cmd := &cobra.Command{
-		Use:   "undo --dir DIR ID",
+		Use:   "undo DIR ID",
 		Short: "Undo a repair, byte for byte",
 		Long: `Undo a repair, by restoring the files that it changed.
 
@@ -138,26 +176,39 @@ so not after the node has been started.
 
 Exit codes: 0 undone, 5 the node is running, 8 the directory has changed since the repair, 12 no
 such repair.`,
-		Example: `  chronik repair undo --dir ./chronik-data 20261125T133205Z-3f9a01bc`,
-		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			out, err := c.location().Undo(args[0], time.Now)
+		Example: `  chronik repair undo ./chronik-data 20261125T133205Z-3f9a01bc`,
+		Args:    cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c.dir = args[0]
+			if c.dryRun {
+				preview, err := c.location().PreviewUndo(args[1])
+				if err != nil {
+					return err
+				}
+				return printRepairPreview(a, cmd, preview, nil)
+			}
+			out, err := c.location().Undo(args[1], time.Now)
 			if err != nil {
 				return err
 			}
 			return output.PrintDocument(a, "repair-outcome", *out, outcomeText(c.location()))
 		},
 	}
-	c.addDirFlag(forKafkaToo(cmd))
+	c.addRepairsFlag(forKafkaToo(cmd))
 	usage.FormatFlag(a, cmd)
+	dryRunFlag(cmd, &c.dryRun)
 	cmd.ValidArgsFunction = c.completeIDs
 	return usage.WithEffect(cmd, usage.ChangesDir)
 }
 
 // completeIDs offers the directory's repair IDs for shell completion.
 func (opts *planOptions) completeIDs(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) == 0 {
+		return nil, cobra.ShellCompDirectiveFilterDirs
+	}
+	opts.dir = args[0]
 	repairs, err := opts.location().List()
-	if err != nil || len(args) > 0 || opts.dir == "" {
+	if err != nil || len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	var out []string
@@ -170,7 +221,7 @@ func (opts *planOptions) completeIDs(_ *cobra.Command, args []string, _ string) 
 func newRepairStatus(a *output.App) *cobra.Command {
 	c := &planOptions{}
 	cmd := &cobra.Command{
-		Use:   "status --dir DIR",
+		Use:   "status DIR",
 		Short: "List the repairs of a data directory and their states",
 		Long: `List the repairs of a data directory. A repair is in one of these states:
   preparing          nothing has been changed yet
@@ -179,11 +230,14 @@ func newRepairStatus(a *output.App) *cobra.Command {
 
 Exit codes: 0 no repair is incomplete, 7 a repair is incomplete (the output shows the command that
 finishes it).`,
-		Example: `  chronik repair status --dir ./chronik-data`,
-		Args:    cobra.NoArgs,
-		RunE:    func(*cobra.Command, []string) error { return repairStatus(a, c.location()) },
+		Example: `  chronik repair status ./chronik-data`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			c.dir = args[0]
+			return repairStatus(a, c.location())
+		},
 	}
-	c.addDirFlag(forKafkaToo(cmd))
+	c.addRepairsFlag(forKafkaToo(cmd))
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ReadOnly)
 }
@@ -242,19 +296,4 @@ func (r *repairsText) Summary(w io.Writer, _ any) error {
 		return err
 	}
 	return r.t.Flush()
-}
-
-// flagsGiven returns the flags that were set, as --name=value.
-func flagsGiven(cmd *cobra.Command) []string {
-	var out []string
-	cmd.Flags().Visit(func(f *pflag.Flag) {
-		values := []string{f.Value.String()}
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values = list.GetSlice()
-		}
-		for _, v := range values {
-			out = append(out, "--"+f.Name+"="+v)
-		}
-	})
-	return out
 }

@@ -36,6 +36,8 @@ type walReplayOptions struct {
 	skipDamaged  bool
 	keepUnproven bool
 	nodeID       int32
+	dryRun       bool
+	realRun      string // the command without --dry-run
 
 	topics  []string
 	prefix  string
@@ -97,6 +99,7 @@ Exit codes:
   chronik wal replay ./chronik-data --to 127.0.0.1:9092 --topic orders=orders-2 --rate 20`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			o.realRun = withoutDryRun(cmd)
 			return o.run(a, cmd, args)
 		},
 	}
@@ -119,6 +122,7 @@ Exit codes:
 	usage.DurationFlag(f, &o.timeout, "timeout", 2*time.Minute,
 		"with --to: fail after this long without an acknowledgement")
 	usage.CommandConfigFlag(cmd, &o.config)
+	dryRunFlag(cmd, &o.dryRun)
 	_ = cmd.MarkFlagDirname("to-dir")
 	cmd.MarkFlagsOneRequired("to-dir", "to")
 	cmd.MarkFlagsMutuallyExclusive("to-dir", "to")
@@ -161,11 +165,20 @@ func (o *walReplayOptions) runDir(a *output.App, dir string) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(replayGCPercent))
 	bar := a.NewProgress()
 	defer bar.Clear()
-	report, err := replay.ToDir(replay.DirOptions{
+	options := replay.DirOptions{
 		FS: vfs.OS, Dir: dir, Out: o.toDir, SkipDamaged: o.skipDamaged, Progress: bar.Update,
 		SHA256:  a.Format != output.FormatTable,
 		Salvage: replay.SalvageOptions{Tool: output.BuildInfo().Version, KeepUnproven: o.keepUnproven},
-	})
+	}
+	if o.dryRun {
+		preview, err := replay.PreviewDir(options)
+		bar.Clear()
+		if err != nil {
+			return replayError(dir, err)
+		}
+		return o.printPreview(a, preview)
+	}
+	report, err := replay.ToDir(options)
 	bar.Clear()
 	if err != nil {
 		return replayError(dir, err)
@@ -211,7 +224,7 @@ func (o *walReplayOptions) runCluster(a *output.App, dir string) error {
 	defer stop()
 	bar := a.NewProgress()
 	defer bar.Clear()
-	report, err := replay.ToCluster(ctx, replay.ClusterOptions{
+	options := replay.ClusterOptions{
 		FS:          vfs.OS,
 		Dir:         dir,
 		Address:     o.to,
@@ -225,21 +238,34 @@ func (o *walReplayOptions) runCluster(a *output.App, dir string) error {
 		Progress:    bar.Update,
 		Client:      dialer.Options(connectTimeout),
 		Open:        dialer.Open,
-	})
-	bar.Clear()
-	if why := o.explainRejection(ctx, dialer, err); why != nil {
-		return fmt.Errorf("cannot replay %s: %w", dir, why)
 	}
-	switch {
-	case errors.Is(err, context.Canceled) && ctx.Err() != nil:
-		return output.Errorf(output.ExitFailed, "interrupted; run the same command again to resume")
-	case err != nil:
-		return replayError(dir, err)
+	if o.dryRun {
+		preview, err := replay.PreviewCluster(ctx, options)
+		if err != nil {
+			return o.clusterError(ctx, dialer, dir, err)
+		}
+		return o.printPreview(a, preview)
+	}
+	report, err := replay.ToCluster(ctx, options)
+	bar.Clear()
+	if err != nil {
+		return o.clusterError(ctx, dialer, dir, err)
 	}
 	if err := output.PrintDocument(a, "wal-replay", report, clusterReportText); err != nil {
 		return err
 	}
 	return lossError(report.Lost)
+}
+
+// clusterError explains why a replay to a cluster has failed, and attaches the exit code.
+func (o *walReplayOptions) clusterError(ctx context.Context, d *dial.Dialer, dir string, err error) error {
+	if why := o.explainRejection(ctx, d, err); why != nil {
+		return fmt.Errorf("cannot replay %s: %w", dir, why)
+	}
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		return output.Errorf(output.ExitFailed, "interrupted; run the same command again to resume")
+	}
+	return replayError(dir, err)
 }
 
 // explainRejection explains an authentication or authorization failure at the target cluster. It returns nil for other
@@ -348,15 +374,19 @@ func dirReportText(r *replay.DirReport, w io.Writer) error {
 	return err
 }
 
-// writeDamage describes what the source has lost, and what the repair of the copy has done about it.
-func writeDamage(r *replay.DirReport, w io.Writer) {
-	for i, u := range r.Unreadable {
+func writeUnreadable(w io.Writer, ranges []replay.Unreadable) {
+	for i, u := range ranges {
 		if i == maxPrintedSteps {
-			fmt.Fprintf(w, "unreadable: %s more; -o json lists them\n", output.Pluralize(len(r.Unreadable)-i, "range"))
+			fmt.Fprintf(w, "unreadable: %s more; -o json lists them\n", output.Pluralize(len(ranges)-i, "range"))
 			break
 		}
 		fmt.Fprintf(w, "unreadable: %s\n", u)
 	}
+}
+
+// writeDamage describes what the source has lost, and what the repair of the copy has done about it.
+func writeDamage(r *replay.DirReport, w io.Writer) {
+	writeUnreadable(w, r.Unreadable)
 	for _, l := range r.Lost {
 		fmt.Fprintf(w, "skipped: %s\n", l)
 	}

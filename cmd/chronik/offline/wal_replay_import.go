@@ -25,11 +25,31 @@ func (o *walReplayOptions) runImport(a *output.App, dirs []string) error {
 	}
 	bar := a.NewProgress()
 	defer bar.Clear()
-	report, err := kafkaimport.Run(kafkaimport.Options{
+	options := kafkaimport.Options{
 		FS: vfs.OS, Dirs: dirs, Out: o.toDir, NodeID: o.nodeID, SkipDamaged: o.skipDamaged, Progress: bar.Update,
 		KeepUnproven: o.keepUnproven,
-	})
+	}
+	if o.dryRun {
+		preview, err := kafkaimport.Preview(options)
+		bar.Clear()
+		if err != nil {
+			return importError(a, dirs, err)
+		}
+		return o.printPreview(a, preview)
+	}
+	report, err := kafkaimport.Run(options)
 	bar.Clear()
+	if err != nil {
+		return importError(a, dirs, err)
+	}
+	if err := output.PrintDocument(a, "wal-replay-import", report, importReportText); err != nil {
+		return err
+	}
+	return lossError(report.Lost)
+}
+
+// importError attaches the exit code to the error of an import. It prints the losses that have stopped the import.
+func importError(a *output.App, dirs []string, err error) error {
 	var damage *replay.DamageError
 	if errors.As(err, &damage) {
 		for _, l := range damage.Lost {
@@ -38,13 +58,7 @@ func (o *walReplayOptions) runImport(a *output.App, dirs []string) error {
 		return output.Errorf(lossCode(damage.Lost), "nothing was imported, because no directory has these records; "+
 			"add the log directories of other brokers, or import the rest with --skip-damaged")
 	}
-	if err != nil {
-		return replayError(strings.Join(dirs, " "), err)
-	}
-	if err := output.PrintDocument(a, "wal-replay-import", report, importReportText); err != nil {
-		return err
-	}
-	return lossError(report.Lost)
+	return replayError(strings.Join(dirs, " "), err)
 }
 
 func importReportText(r *kafkaimport.Report, w io.Writer) error {

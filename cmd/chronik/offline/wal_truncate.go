@@ -55,7 +55,7 @@ func (r *offsetRange) Set(text string) (err error) {
 func newWalTruncate(a *output.App) *cobra.Command {
 	o := &walTruncateOptions{}
 	cmd := &cobra.Command{
-		Use:   "truncate --dir DIR [--at LSN | --partition T-P --offset N[-M] | --raft-index N]",
+		Use:   "truncate DIR [--at LSN | --partition T-P --offset N[-M] | --raft-index N]",
 		Short: "Truncate the WAL, a partition or the Raft log, and report the loss",
 		Long: `Truncate the WAL, a partition or the Raft log. The command first prints a plan, which lists the
 records that would be lost. Without --at, --partition or --raft-index, it truncates the WAL at the
@@ -89,12 +89,12 @@ records or Raft entries that the plan loses.
 
 Exit codes: 0 planned or applied, 5 the node is running, 7 refused (for example, --accept-loss is
 missing), 8 the files have changed since the plan was made, 9 out of disk space.`,
-		Example: `  chronik wal truncate --dir ./chronik-data
-  chronik wal truncate --dir ./chronik-data --at 1200
-  chronik wal truncate --dir ./chronik-data --at 1200 --apply --accept-loss 40
-  chronik wal truncate --dir ./chronik-data --partition orders-0 --offset 5000
-  chronik wal truncate --dir ./chronik-data --partition orders-0 --offset 4711-4711`,
-		Args: cobra.NoArgs,
+		Example: `  chronik wal truncate ./chronik-data
+  chronik wal truncate ./chronik-data --at 1200
+  chronik wal truncate ./chronik-data --at 1200 --apply --accept-loss 40
+  chronik wal truncate ./chronik-data --partition orders-0 --offset 5000
+  chronik wal truncate ./chronik-data --partition orders-0 --offset 4711-4711`,
+		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().Uint64Var(&o.at, "at", 0, "delete the WAL frame with this `LSN` and all frames after it")
 	cmd.Flags().StringVar(&o.partition, "partition", "", "truncate this `TOPIC-PARTITION` at --offset")

@@ -1,0 +1,123 @@
+package offline
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
+)
+
+// dirOperands maps the first operand of a usage line to whether the command takes several directories. A command whose
+// usage line begins with another operand takes no directory.
+var dirOperands = map[string]bool{
+	"DIR": false, "PATH": false, "DIR...": true, "[PATH...]": true, "A": true,
+}
+
+// acceptDirFlag makes cmd and its subcommands accept --dir in place of their leading directory arguments. The help
+// shows only the positional form, and the commands see only that form. usage.CanonicalFlag adds --data-dir.
+func acceptDirFlag(cmd *cobra.Command) {
+	for _, child := range cmd.Commands() {
+		acceptDirFlag(child)
+	}
+	words := strings.Fields(cmd.Use)
+	if len(words) < 2 {
+		return
+	}
+	several, takesDir := dirOperands[words[1]]
+	if !takesDir {
+		return
+	}
+	several = several || slices.Contains(words, "DIR...")
+	dirs := cmd.Flags().StringArray("dir", nil, "the same as the argument `DIR`")
+	cmd.Flags().Lookup("dir").Hidden = true
+	_ = cmd.MarkFlagDirname("dir") // fails only for a flag that does not exist
+	withDirs := func(args []string) []string {
+		if !several && len(*dirs) > 1 {
+			return slices.Concat((*dirs)[len(*dirs)-1:], args) // the last value wins, as for other flags
+		}
+		return slices.Concat(*dirs, args)
+	}
+
+	validate := cmd.Args
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		args = withDirs(args)
+		// usage.ExplainError names a missing argument by counting those of the flag set.
+		if err := cmd.Flags().Parse(slices.Concat([]string{"--"}, args)); err != nil {
+			return err
+		}
+		if slices.Contains(args, "") {
+			// An unset shell variable must not select the current directory.
+			return usage.Errorf("an argument is empty; for the current directory, specify a dot")
+		}
+		return validate(cmd, args)
+	}
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return run(cmd, cmd.Flags().Args()) }
+	if complete := cmd.ValidArgsFunction; complete != nil {
+		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, s string) ([]string, cobra.ShellCompDirective) {
+			return complete(cmd, withDirs(args), s)
+		}
+	}
+}
+
+// dryRunFlag adds --dry-run to a command that writes. The flag is a usage error together with a flag that asks for a
+// change.
+func dryRunFlag(cmd *cobra.Command, dryRun *bool) {
+	cmd.Flags().BoolVar(dryRun, "dry-run", false, "make the checks and print what would be done, but write nothing")
+	check := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		for _, name := range []string{"apply", "plan-out"} {
+			if f := cmd.Flags().Lookup(name); *dryRun && f != nil && f.Value.String() != f.DefValue {
+				return usage.Errorf("--dry-run writes nothing, and --%s does; omit one of them", name)
+			}
+		}
+		if check != nil {
+			return check(cmd, args)
+		}
+		return nil
+	}
+}
+
+// flagsGiven returns the flags that were set, as --name=value, except for the named ones.
+func flagsGiven(cmd *cobra.Command, except ...string) []string {
+	var out []string
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if slices.Contains(except, f.Name) {
+			return
+		}
+		values := []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		for _, v := range values {
+			out = append(out, "--"+f.Name+"="+v)
+		}
+	})
+	return out
+}
+
+// verbOf returns the name of a command without that of the program, such as "wal truncate".
+func verbOf(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+}
+
+// withoutDryRun returns the command as it was invoked, but without --dry-run.
+func withoutDryRun(cmd *cobra.Command) string {
+	line := cmd.CommandPath()
+	for _, arg := range slices.Concat(cmd.Flags().Args(), flagsGiven(cmd, "dir", "dry-run", "output")) {
+		line += " " + advice.Quote(arg)
+	}
+	return line
+}
+
+// writeUnchanged ends the output of a dry run with the command that makes the change.
+func writeUnchanged(w io.Writer, next string) error {
+	_, err := fmt.Fprintf(w, "Nothing was changed. To do it: %s\n", next)
+	return err
+}

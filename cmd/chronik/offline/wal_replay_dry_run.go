@@ -1,0 +1,48 @@
+package offline
+
+import (
+	"fmt"
+	"io"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/repair/replay"
+)
+
+// printPreview prints the result of `wal replay --dry-run`. It reports a loss with the exit code of the real run.
+func (o *walReplayOptions) printPreview(a *output.App, p *replay.Preview) error {
+	if err := output.PrintDocument(a, "wal-replay-dry-run", p, o.previewText); err != nil {
+		return err
+	}
+	switch {
+	case len(p.Unreadable) > 0:
+		return &output.ExitError{Code: output.ExitIO}
+	case p.LossUnknown:
+		return &output.ExitError{Code: output.ExitCorrupt}
+	}
+	return lossError(p.Lost)
+}
+
+func (o *walReplayOptions) previewText(p *replay.Preview, w io.Writer) error {
+	t := output.Table{To: w, Headers: []string{"TOPIC", "PARTITION", "OFFSETS", "TARGET"}}
+	for _, part := range p.Partitions {
+		if metadata.IsCoordinatorTopic(part.Topic) && part.To == 0 {
+			continue
+		}
+		offsets := fmt.Sprintf("[%d, %d)", part.From, part.To)
+		if err := t.Row(part.Topic, fmt.Sprint(part.Partition), offsets, part.Target); err != nil {
+			return err
+		}
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	writeUnreadable(w, p.Unreadable)
+	for _, l := range p.Lost {
+		printLine(w, "would skip: %s", l)
+	}
+	for _, note := range p.Notes {
+		printLine(w, "note: %s", note)
+	}
+	return writeUnchanged(w, o.realRun)
+}
