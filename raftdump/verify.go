@@ -215,7 +215,7 @@ const (
 	verbHardState = "raft hardstate"
 	verbSnapshots = "raft snapshot list"
 	verbDamaged   = "raft dump --damaged"
-	verbRepair    = "raft hardstate repair --dir"
+	verbRepair    = "raft hardstate repair"
 )
 
 // command returns the command line that runs a subcommand on the data directory or, without one, on raft/.

@@ -51,7 +51,7 @@ func (l Location) repairsDir() string {
 
 // Flags returns the command-line flags that name the location.
 func (l Location) Flags() string {
-	flags := "--dir " + advice.Quote(l.Dir)
+	flags := advice.Quote(l.Dir)
 	if l.Repairs != "" {
 		flags += " --repairs " + advice.Quote(l.Repairs)
 	}

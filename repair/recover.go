@@ -82,7 +82,7 @@ func openPartitions(o recovery.Options, s *recovery.Survey, keys ...ident.TopicP
 	}
 	for _, p := range parts {
 		if p.OfflineErr != nil {
-			return nil, fmt.Errorf("open %s of %s: the partition is offline: %w; see chronik repair plan --dir %s",
+			return nil, fmt.Errorf("open %s of %s: the partition is offline: %w; see chronik repair plan %s",
 				logstate.DirName(p.Topic(), p.Partition), o.Dir, p.OfflineErr, o.Dir)
 		}
 	}
@@ -161,7 +161,7 @@ func openPartition(o recovery.Options, topic string, number int32) (*partitionSe
 	for i := range s.WAL.Findings {
 		if v := s.WAL.Findings[i].Verdict; v == finding.Torn || v == finding.Ambiguous {
 			return nil, fmt.Errorf("open %s of %s: the end of the WAL is damaged (%s); truncate it first: chronik "+
-				"wal truncate --dir %s --apply", name, o.Dir, v, o.Dir)
+				"wal truncate %s --apply", name, o.Dir, v, o.Dir)
 		}
 	}
 	for k, h := range s.Partitions {

@@ -36,7 +36,7 @@ func RemoveRecords(d *Draft, topic string, number int32, first, last int64) erro
 	}
 	for _, g := range l.damage {
 		if !g.Torn && (len(r.edits[g.Segment]) > 0 || (g.First <= last && first <= g.Last)) {
-			return fmt.Errorf("%w: %s is damaged at offset %d; repair it first: chronik repair plan --dir %s",
+			return fmt.Errorf("%w: %s is damaged at offset %d; repair it first: chronik repair plan %s",
 				ErrRefused, l.name(), g.First, advice.Quote(d.Dir))
 		}
 	}

@@ -360,7 +360,7 @@ func (d *Draft) recordIncident(i datadir.Incident) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	i.Next = "chronik repair status --dir " + d.Dir
+	i.Next = "chronik repair status " + d.Dir
 	id, err = dir.Report(i)
 	return id, errors.Join(err, dir.Close())
 }

@@ -2,6 +2,7 @@ package walinspect
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -114,6 +115,9 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	return d, err
 }
 
+// needsStoppedNode matches the commands that reject the directory of a running node.
+var needsStoppedNode = regexp.MustCompile(`^chronik (repair|recover|log reindex|wal truncate) `)
+
 // adviseForRunningNode corrects advice that assumes a stopped node.
 func (t *Target) adviseForRunningNode(p *Problem) {
 	if !t.live || t.Root == "" || t.Kafka {
@@ -126,7 +130,7 @@ func (t *Target) adviseForRunningNode(p *Problem) {
 		p.Next = "chronik cluster status"
 	case p.Code == "rolled-back", p.Code == "stopped-itself":
 		p.Next = "chronik cluster status"
-	case strings.Contains(p.Next, " --dir ") || strings.HasSuffix(p.Next, t.serveCommand()):
+	case needsStoppedNode.MatchString(p.Next) || strings.HasSuffix(p.Next, t.serveCommand()):
 		p.Diagnosis += " Stop the node first."
 	}
 }
@@ -182,7 +186,7 @@ func (t *Target) explainProblem(p *Problem, c *cause) {
 	if first, last, ok := f.OffsetRange(); ok && f.Code == finding.BadRecords && f.Partition != nil {
 		p.Diagnosis = fmt.Sprintf("A batch has records that cannot be decoded (%s), so consumers fail there. Removing "+
 			"its offsets keeps all other records.", f.File)
-		p.Next = fmt.Sprintf("chronik wal truncate --dir %s --partition %s --offset %d-%d", quote(t.Root),
+		p.Next = fmt.Sprintf("chronik wal truncate %s --partition %s --offset %d-%d", quote(t.Root),
 			quote(fmt.Sprintf("%s-%d", f.Topic, *f.Partition)), first, last)
 	}
 }

@@ -33,7 +33,7 @@ func corruptWith(codes ...finding.Code) func(f *finding.Finding) bool {
 func isLog(f *finding.Finding) bool { return strings.HasSuffix(f.File, ".log") }
 
 // repairPlan is the next command for damage that can be repaired with the data on this machine.
-const repairPlan = "chronik repair plan --dir {DIR}"
+const repairPlan = "chronik repair plan {DIR}"
 
 // isRepairedAtStartup reports whether a finding is corruption that the node repairs at startup without any loss.
 func isRepairedAtStartup(f *finding.Finding) bool { return isCorrupt(f) && f.Remedy == finding.Restart }
@@ -109,7 +109,7 @@ var causes = []cause{
 			"directory; what the others have acknowledged without this node then remains only in their old " +
 			"directories. To keep their state instead, move this directory aside and start the node with an empty " +
 			"one; the cluster then lacks those topics and records until you copy them with chronik wal replay.",
-		next: "chronik recover collect --dir {DIR} --out survivors.json",
+		next: "chronik recover collect {DIR} --out survivors.json",
 	},
 	{
 		code:    "other-node",
@@ -277,7 +277,7 @@ var causes = []cause{
 		},
 		diagnosis: "Files that are derived from the batches are damaged (%s). No record is lost, and the files can " +
 			"be rebuilt.",
-		next: "chronik log reindex --dir {DIR}",
+		next: "chronik log reindex {DIR}",
 	},
 	{
 		code:    "rolled-back",
@@ -336,7 +336,7 @@ var causes = []cause{
 		},
 		diagnosis: "Checksum files or other auxiliary files of a partition log are missing or damaged (%s). No " +
 			"record depends on them.",
-		next: "chronik log reindex --dir {DIR}",
+		next: "chronik log reindex {DIR}",
 	},
 	{
 		code: "copy",

@@ -85,7 +85,7 @@ func isTornKafkaWrite(f *finding.Finding) bool {
 }
 
 func (t *Target) reindexCommand(f *finding.Finding) string {
-	return fmt.Sprintf("chronik log reindex --dir %s --partition %s", quote(t.Root),
+	return fmt.Sprintf("chronik log reindex %s --partition %s", quote(t.Root),
 		quote(filepath.Base(filepath.Dir(f.File))))
 }
 
@@ -120,11 +120,11 @@ func (t *Target) kafkaLogAdvice(f *finding.Finding) remedy {
 	case canPlan && hasOffsets && f.Code == finding.BadRecords:
 		return remedy{"A batch has records that cannot be decoded (%s), so consumers fail there. Removing its " +
 			"offsets keeps all other records.",
-			fmt.Sprintf("chronik wal truncate --dir %s --partition %s --offset %d-%d", quote(t.Root),
+			fmt.Sprintf("chronik wal truncate %s --partition %s --offset %d-%d", quote(t.Root),
 				quote(filepath.Base(filepath.Dir(f.File))), first, last), finding.Examine}
 	case canPlan:
 		return remedy{damaged + "A repair plan discards only the damaged batches, or takes them from another " +
-			"broker's directory with --from.", "chronik repair plan --dir " + quote(t.Root), finding.Examine}
+			"broker's directory with --from.", "chronik repair plan " + quote(t.Root), finding.Examine}
 	}
 	return remedy{damaged + "Back up the file first, then let this replica fetch the partition from another replica.",
 		"chronik wal dump --damaged " + quote(t.abs(f.File)), finding.Examine}
@@ -143,7 +143,7 @@ func (t *Target) missingKafkaDataAdvice(f *finding.Finding) remedy {
 	case t.canPlanKafkaRepair(f):
 		return remedy{missing + "Otherwise a repair plan takes them from another broker's directory with --from, or " +
 			"states their loss. Kafka would start without an error and continue with the remaining records.",
-			"chronik repair plan --dir " + quote(t.Root), finding.Examine}
+			"chronik repair plan " + quote(t.Root), finding.Examine}
 	}
 	return remedy{missing + "Kafka starts without an error and continues with the remaining records. If another " +
 		"broker leads the partition, first move the partition's directory out of the log directory, and this replica " +

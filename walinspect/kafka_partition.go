@@ -90,7 +90,7 @@ func (v *verifier) verifyKafkaDir() error {
 		v.report(finding.Finding{
 			Code: finding.RepairInterrupted, Verdict: finding.Corrupt, File: datadir.UnfinishedDir, Record: "repair",
 			Evidence: "a repair was interrupted, and Apache Kafka does not start until it is finished or undone",
-			Next:     "chronik repair status --dir " + quote(v.t.Root),
+			Next:     "chronik repair status " + quote(v.t.Root),
 		})
 	}
 	checkpoints := v.readKafkaCheckpoints()

@@ -41,12 +41,12 @@ func (t *Target) nextCommand(f *finding.Finding) (command string, remedy finding
 		}
 	}
 	if topic, number, ok := canReindex(f); inDataDir && ok {
-		return fmt.Sprintf("chronik log reindex --dir %s --partition %s", quote(t.Root),
+		return fmt.Sprintf("chronik log reindex %s --partition %s", quote(t.Root),
 			quote(logstate.DirName(topic, number))), finding.Rebuild
 	}
 	switch {
 	case inDataDir && f.Code == finding.LogMissing: // there is nothing to dump
-		return "chronik repair plan --dir " + quote(t.Root), finding.Examine
+		return "chronik repair plan " + quote(t.Root), finding.Examine
 	case f.Verdict == finding.Corrupt || f.Verdict == finding.Ambiguous:
 		return "chronik wal dump --damaged " + quote(t.dumpablePath(path)), finding.Examine
 	case inDataDir:

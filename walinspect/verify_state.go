@@ -299,7 +299,7 @@ func (t *Target) startupErrorFinding(err error) finding.Finding {
 	case errors.Is(err, recovery.ErrUnreadable), errors.Is(err, fs.ErrPermission):
 		f.Code, f.Verdict, f.Reason = finding.ReadErrorCode(err), finding.IOError, ""
 	case errors.Is(err, recovery.ErrOlderWAL):
-		f.Code, f.Verdict, f.Next = finding.TailTruncated, finding.Ambiguous, "chronik repair plan --dir "+quote(t.Root)
+		f.Code, f.Verdict, f.Next = finding.TailTruncated, finding.Ambiguous, "chronik repair plan "+quote(t.Root)
 	case errors.Is(err, recovery.ErrNoWAL):
 		f.Code, f.Reason = finding.WALMissing, ""
 	case errors.Is(err, recovery.ErrNoCheckpoint):

@@ -277,7 +277,7 @@ func (o operator) correctSettings(edit string) bool {
 // recoverQuorum follows `chronik recover --help` with node 1 as the only survivor.
 func (o operator) recoverQuorum() {
 	o.stop("1")
-	o.recoverWith("chronik recover collect --dir $DIR --out survivors.json")
+	o.recoverWith("chronik recover collect $DIR --out survivors.json")
 }
 
 // recoverFromDivergence stops nodes 2 and 3, and recovers the cluster from node 1, which alone has the topic "later".

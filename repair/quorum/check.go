@@ -51,7 +51,7 @@ func (r *Recovery) Check(fsys vfs.FS, dir string) (*CheckResult, error) {
 	if past := image.Recovery; past == nil || past.Epoch < r.Epoch ||
 		(past.Epoch == r.Epoch && ident.Hex(past.ID) != r.ID) {
 		addProblem("it is in recovery epoch %d, and this recovery, which begins epoch %d, has not been applied: "+
-			"chronik recover apply --dir %s PLAN", v.Epoch, r.Epoch, dir)
+			"chronik recover apply %s PLAN", v.Epoch, r.Epoch, dir)
 		return v, nil
 	}
 	for _, m := range r.LostMembers {

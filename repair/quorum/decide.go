@@ -153,7 +153,7 @@ func chooseBestLog(all []*Survivor) (*Survivor, error) {
 	if best == nil {
 		return nil, fmt.Errorf("%w: no survivor has usable metadata (see chronik raft verify). If no other node has "+
 			"any, move raft/ out of the data directory with the most partitions, and rebuild the topics from its "+
-			"files: chronik repair plan --standalone --dir DIR", ErrRefused)
+			"files: chronik repair plan --standalone DIR", ErrRefused)
 	}
 	return best, nil
 }

@@ -66,7 +66,7 @@ func (g *Directory) HandleOutdated(by peer.Node) {
 	dir := advice.Quote(g.Dir.Path())
 	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, "+
 		"according to node %d at %s (recovery epoch %d; %s is at epoch %d). No record here was removed. "+
-		"If the recovery plan lists this node as a survivor, run chronik recover apply --dir %s PLAN; "+
+		"If the recovery plan lists this node as a survivor, run chronik recover apply %s PLAN; "+
 		"otherwise keep the directory for the records that only it may have (chronik wal replay), "+
 		"and start the node with an empty one: it joins as a new member",
 		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, g.meta.LocalNode().Recovery.Epoch, dir)

@@ -134,7 +134,7 @@ func (g *Directory) awaitRejoinOrResume(ctx context.Context) error {
 		g.incidents.WarnOnce("this node does not vote, and waits until the other nodes have elected a leader",
 			cause.Error(),
 			"start all other nodes. If they still elect no leader, stop all nodes and run `chronik recover collect "+
-				"--dir DIR --out survivors.json` on those that do not log this warning")
+				"DIR --out survivors.json` on those that do not log this warning")
 		select {
 		case <-ctx.Done():
 			return errors.Join(cause, context.Cause(ctx))

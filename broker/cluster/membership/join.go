@@ -171,7 +171,7 @@ func (m *Manager) HandleJoin(ctx context.Context, from peer.Node) (*peerpb.JoinR
 		case wasVoter(image, voters, from):
 			return reject("the cluster has no leader, and the disk that node %d lost had one of %d votes: "+
 				"start the other voters; if their disks are lost too, the remaining nodes can continue without them: "+
-				"stop node %d, then chronik recover collect --dir %s --out survivors.json",
+				"stop node %d, then chronik recover collect %s --out survivors.json",
 				from.ID, len(voters), m.NodeID, advice.Quote(m.Dir.Path()))
 		}
 		return reject("the cluster has no leader at the moment")

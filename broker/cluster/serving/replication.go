@@ -77,7 +77,7 @@ func (r *Replication) BlockedReplicas() []BlockedReplica {
 		b := BlockedReplica{TopicPartition: node.TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
 		switch blocked.Obstacle {
 		case replica.MissingMarker:
-			b.Command = "chronik repair plan --dir " + advice.Quote(r.AbsoluteDataDir())
+			b.Command = "chronik repair plan " + advice.Quote(r.AbsoluteDataDir())
 		case replica.Failing:
 			b.Command = r.DoctorCommand()
 		}

@@ -183,7 +183,7 @@ func (d *Dir) createIdentity(o Options) error {
 		case isDataName(e.Name()):
 			// The existing files record the old directory ID, so a new identity would make all of them foreign.
 			return fmt.Errorf("open data directory %s: it %w (it contains %s); restore identity.0 or identity.1 from "+
-				"a backup, or rebuild them: chronik repair plan --dir %s",
+				"a backup, or rebuild them: chronik repair plan %s",
 				d.path, ErrNoIdentity, e.Name(), advice.Quote(d.path))
 		case !isIgnorableName(e.Name()):
 			next := "choose an empty directory"
@@ -255,7 +255,7 @@ func loadIdentity(fsys vfs.FS, path string) (*statefile.File, error) {
 	// Only corruption is reported as a lost identity. After an I/O error, the copies may still be intact.
 	if errors.As(err, &bad) && bad.Unwrap() == nil {
 		return nil, fmt.Errorf("open data directory %s: it %w; restore identity.0 or identity.1 from a backup, or "+
-			"rebuild them: chronik repair plan --dir %s: %w", path, ErrNoIdentity, advice.Quote(path), err)
+			"rebuild them: chronik repair plan %s: %w", path, ErrNoIdentity, advice.Quote(path), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)

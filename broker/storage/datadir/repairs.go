@@ -68,9 +68,9 @@ type Repair struct {
 func (r *Repair) NextCommand(dir string) string {
 	switch {
 	case r.State == RepairUndoing:
-		return "chronik repair undo --dir " + dir + " " + r.ID
+		return "chronik repair undo " + dir + " " + r.ID
 	case r.State.InProgress():
-		return "chronik repair apply --dir " + dir + " " + r.ID
+		return "chronik repair apply " + dir + " " + r.ID
 	}
 	return ""
 }
@@ -142,7 +142,7 @@ func CheckInterruptedRepair(fsys vfs.FS, dir string) error {
 	for i := range repairs {
 		if r := &repairs[i]; r.State.InProgress() {
 			return fmt.Errorf("data directory %s: %w: %s (%s) is %s; finish it with %s, or undo it with chronik "+
-				"repair undo --dir %s %s",
+				"repair undo %s %s",
 				dir, ErrRepairInterrupted, r.ID, r.Verb, r.State, r.NextCommand(dir), dir, r.ID)
 		}
 	}

@@ -98,7 +98,7 @@ func (r *recoverer) rejectUnknownPartitions(topicName func(id [16]byte) (string,
 			if kind, _, ok := segment.ParseName(info.Name()); ok && kind == segment.Log && info.Size() > 0 {
 				return fmt.Errorf("recover %s: %w: neither the checkpoint nor the WAL knows %s, which has records "+
 					"and is in the metadata: %s was restored from an older backup; "+
-					"restore the newest one, or run chronik repair plan --dir %s",
+					"restore the newest one, or run chronik repair plan %s",
 					r.dir, ErrOlderWAL, d.Name, r.walDir(), r.dir)
 			}
 		}

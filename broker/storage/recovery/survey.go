@@ -72,7 +72,7 @@ func (s *Survey) loadCheckpoint(policy Policy) error {
 	if exists, err := vfs.Exists(s.fs, s.walDir()); err != nil {
 		return fmt.Errorf("recover %s: %w", s.dir, err)
 	} else if !exists {
-		return fmt.Errorf("recover %s: %w: %s does not exist; restore it, or run chronik repair plan --dir %s", s.dir,
+		return fmt.Errorf("recover %s: %w: %s does not exist; restore it, or run chronik repair plan %s", s.dir,
 			ErrNoWAL, s.walDir(), advice.Quote(s.dir))
 	}
 	checkpoint, file, err := logstate.LoadCheckpoint(s.fs, s.dir, s.dirID)
@@ -121,7 +121,7 @@ func (s *Survey) traceWAL(policy Policy) error {
 		}
 		return fmt.Errorf("recover %s: %w: it ends at LSN %d, but the WAL was recycled up to LSN %d for a later "+
 			"checkpoint: both copies were "+
-			"restored from an older backup; restore the newest ones, or run chronik repair plan --dir %s", s.dir,
+			"restored from an older backup; restore the newest ones, or run chronik repair plan %s", s.dir,
 			ErrOldCheckpoint, s.Checkpoint.LSN, inv.Freed, s.dir)
 	}
 	s.WAL = inv

@@ -266,7 +266,7 @@ func (r recoveryText) writeText(w io.Writer) error {
 				dir = advice.Quote(s.Path)
 			}
 		}
-		fmt.Fprintf(w, "  %s: chronik recover apply --dir %s %s\n", m, dir, advice.Quote(r.out.name))
+		fmt.Fprintf(w, "  %s: chronik recover apply %s %s\n", m, dir, advice.Quote(r.out.name))
 	}
 	return nil
 }

@@ -401,7 +401,7 @@ func writeDamage(r *replay.DirReport, w io.Writer) {
 		fmt.Fprintf(w, "the damage is repaired in %s: consumers skip the lost offsets and aborted records\n", r.Out)
 	} else if len(r.Lost)+len(r.Unreadable) > 0 {
 		fmt.Fprintf(w, "%s keeps the damage, because its node can resync from other replicas; only if none is left: "+
-			"chronik repair plan --dir %s\n", r.Out, advice.Quote(r.Out))
+			"chronik repair plan %s\n", r.Out, advice.Quote(r.Out))
 	}
 }
 
