@@ -29,6 +29,8 @@ type ComparedMember struct {
 	Last     uint64 `json:"last"`
 	Snapshot uint64 `json:"snapshot"` // index of the newest snapshot
 	Epoch    uint32 `json:"recovery_epoch"`
+
+	dir *Dir
 }
 
 // Divergence is the first disagreement between members that Raft does not allow.
@@ -102,7 +104,10 @@ func Compare(dirs []*Dir) (*Comparison, error) {
 				m.First = e.Index
 			}
 		}
-		c.Members, c.states, c.logs = append(c.Members, m), append(c.states, s), append(c.logs, log)
+		m.dir = d
+		c.Members = append(c.Members, m)
+		c.states = append(c.states, s)
+		c.logs = append(c.logs, log)
 	}
 	c.compareEpochs()
 	if c.Divergence == nil {
@@ -305,7 +310,7 @@ func (c *comparer) chooseSuspect(why string) {
 	for i, text := range d.Values {
 		if text == damagedEntry {
 			d.Suspect = c.Members[i].Path
-			d.Explanation = "its entry is damaged; see chronik raft verify " + c.Members[i].Path
+			d.Explanation = fmt.Sprintf("its entry is damaged; see %s", c.Members[i].dir.command("raft verify"))
 			return
 		}
 		if text != "" {
@@ -315,8 +320,8 @@ func (c *comparer) chooseSuspect(why string) {
 	}
 	if intact := c.findOverruled(); intact >= 0 {
 		d.Explanation = fmt.Sprintf("%s is intact: the members that differ from it have elected a leader without "+
-			"metadata that it had committed, so at least one of them was restored from an earlier state; see chronik "+
-			"doctor %[1]s", c.Members[intact].Path)
+			"metadata that it had committed, so at least one of them was restored from an earlier state; see %s",
+			c.Members[intact].Path, c.Members[intact].dir.command("doctor"))
 		return
 	}
 	for i, text := range d.Values {

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // entryFinding returns a finding about a log entry. Its byte range is that of the entry's write group.
@@ -22,7 +23,7 @@ func (v *verifier) entryFinding(
 ) finding.Finding {
 	return finding.Finding{Code: rule, Verdict: verdict, File: e.File, Offset: e.Offset, Length: e.Length,
 		Record: fmt.Sprintf("entry %d of term %d", e.Index, e.Term),
-		Index:  e.Index, Term: e.Term, Evidence: fmt.Sprintf(format, args...), Next: v.d.command(verbEntries(e.Index))}
+		Index:  e.Index, Term: e.Term, Evidence: fmt.Sprintf(format, args...), Next: v.d.entriesCommand(e.Index)}
 }
 
 // headFinding returns a finding about the header of a write group.
@@ -31,7 +32,7 @@ func (v *verifier) headFinding(
 ) finding.Finding {
 	return finding.Finding{Code: rule, Verdict: verdict, File: h.File, Offset: h.Offset, Length: h.Length,
 		Record: fmt.Sprintf("header of the write group at LSN %d", h.LSN),
-		Term:   h.Term, Evidence: fmt.Sprintf(format, args...), Next: v.d.command(verbHardState)}
+		Term:   h.Term, Evidence: fmt.Sprintf(format, args...), Next: v.d.hardStateCommand()}
 }
 
 // hardStateFinding returns a finding about both copies of the HardState.
@@ -41,7 +42,7 @@ func (v *verifier) hardStateFinding(
 	c := &v.s.Contents.HardState[v.s.CurrentCopy]
 	return finding.Finding{Code: rule, Verdict: verdict, File: c.Name, Length: v.d.fileSize(c.Name),
 		Record: "HardState, both copies", Term: c.Term,
-		Evidence: fmt.Sprintf(format, args...), Next: v.d.command(verbHardState)}
+		Evidence: fmt.Sprintf(format, args...), Next: v.d.hardStateCommand()}
 }
 
 // snapshotFinding returns a finding about a whole snapshot file.
@@ -51,7 +52,7 @@ func (v *verifier) snapshotFinding(
 	return finding.Finding{Code: rule, Verdict: verdict, File: filepath.Join(v.d.snapshotsDir(), s.Name),
 		Length: s.Size,
 		Record: fmt.Sprintf("snapshot at index %d", s.Index), Index: s.Index, Term: s.Term,
-		Evidence: fmt.Sprintf(format, args...), Next: v.d.command(verbSnapshots)}
+		Evidence: fmt.Sprintf(format, args...), Next: v.d.snapshotsCommand()}
 }
 
 // checkLogOrder checks that the indexes of the log are contiguous, that its terms never decrease and match the
@@ -80,7 +81,8 @@ func (v *verifier) checkLogOrder() {
 		if e.Reset && e.Status == raftlog.Committed && (v.s.Newest == nil || e.Index > v.s.Newest.Index) {
 			f := v.entryFinding(e, finding.Corrupt, finding.RaftSnapshotMissing, "the log begins after a snapshot "+
 				"from the leader with index %d and term %d, but that snapshot is missing or damaged", e.Index, e.Term)
-			f.LossSummary, f.Next = fmt.Sprintf("the metadata up to index %d", e.Index), v.d.command(verbSnapshots)
+			f.LossSummary = fmt.Sprintf("the metadata up to index %d", e.Index)
+			f.Next = v.d.snapshotsCommand()
 			v.report(f)
 		}
 	}
@@ -117,7 +119,7 @@ func (v *verifier) checkGaps(log []*raftlog.LogEntry) {
 func (v *verifier) checkCommitted() {
 	missing := func(f finding.Finding, commit uint64) {
 		f.LossSummary = fmt.Sprintf("entries %d to %d", v.s.Last+1, commit)
-		f.Next = v.d.command(verbDamaged)
+		f.Next = v.d.damagedCommand()
 		v.report(f)
 	}
 	if v.s.CurrentCopy >= 0 {
@@ -190,7 +192,7 @@ func (v *verifier) compareHead(hard *raftlog.HardStateCopy, last *raftlog.Head) 
 			"written with sequence %d, because of a crash between the two writes or a rollback by one; nothing is "+
 			"lost, because the write group header has the term and vote", hard.Seq, v.d.rel(last.File),
 			last.Offset, last.Sequence)
-		f.Next = ""
+		f.Next = advice.Step{}
 		v.report(f)
 		return true
 	case last.Sequence > hard.Seq+1:
@@ -295,7 +297,7 @@ func (v *verifier) restoreOrReport(s *raftlog.StoredSnapshot) *metadata.State {
 	switch {
 	case errors.Is(err, metadata.ErrUnsupported):
 		f := v.snapshotFinding(s, finding.UnknownVersion, finding.RaftSnapshotState, "%v", err)
-		f.Next = ""
+		f.Next = advice.Step{}
 		v.report(f)
 		return nil
 	case err != nil:

@@ -98,7 +98,8 @@ func (v *verifier) checkpointPartitions() []partitionRef {
 // checkPartitionRef checks that the log reaches the Raft index that created a partition. If known is not nil, it also
 // checks that the metadata agrees about the partition. f is the location of the reference.
 func (v *verifier) checkPartitionRef(f finding.Finding, id logstate.Identity, known *metadata.Image) {
-	f.Verdict, f.Next = finding.Corrupt, v.d.command(verbHardState)
+	f.Verdict = finding.Corrupt
+	f.Next = v.d.hardStateCommand()
 	if id.RaftIndex > v.s.Last {
 		f.Code = finding.RaftWALAhead
 		f.Index = id.RaftIndex
@@ -137,7 +138,7 @@ func (v *verifier) reportOrphanPartition(p *partitionRef, image *metadata.Image)
 	f.Code = finding.RaftWALPartition
 	f.Verdict = finding.Corrupt
 	f.Index = p.id.RaftIndex
-	f.Next = v.d.command(verbHardState)
+	f.Next = v.d.hardStateCommand()
 	f.LossSummary = fmt.Sprintf("the metadata of topic %s", p.id.Topic)
 	f.Evidence = fmt.Sprintf("Raft index %d created %s-%d, but the metadata up to index %d has neither the topic nor "+
 		"its deletion: %s/ does not match this data",

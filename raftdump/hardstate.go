@@ -24,7 +24,7 @@ type HardState struct {
 	LastTerm    uint64           `json:"last_term"` // the highest term anywhere on the disk
 	Effective   *EffectiveState  `json:"counts"`    // nil if the node would not start
 	Explanation []string         `json:"why"`       // one sentence per element
-	Next        string           `json:"next,omitempty"`
+	Next        advice.Step      `json:"next,omitzero"`
 }
 
 // HardStateCopy describes one of the two HardState files.
@@ -83,7 +83,7 @@ func (d *Dir) HardState() (*HardState, error) {
 	report, err := s.Report()
 	if err != nil {
 		h.Explanation = append(h.Explanation, "a node cannot start with this state: "+err.Error())
-		h.Next = "chronik version"
+		h.Next = advice.Command("version")
 		return h, d.checkNotStarted()
 	}
 	if report.Damage != nil {
@@ -94,7 +94,7 @@ func (d *Dir) HardState() (*HardState, error) {
 			h.Explanation = append(h.Explanation,
 				"in a multi-node cluster this member could vote twice in one term, so it rejoins "+
 					"as a learner, with an empty raft/ and a new member ID")
-			h.Next = "chronik raft verify " + advice.Quote(d.Path)
+			h.Next = d.command("raft verify")
 		}
 		if d.Root != "" {
 			h.Next = d.repairCommand()

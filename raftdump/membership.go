@@ -199,19 +199,22 @@ const SettingsPlaceholder = "FILE"
 const defaultNodeID = 1
 
 // ServeCommand returns the command that starts the node. A member is never started without its settings.
-func (m *Membership) ServeCommand() string {
+func (m *Membership) ServeCommand() advice.Step {
 	switch {
 	case m.settings != nil:
 		return m.settings.ServeCommand(m.root)
-	case m.Member:
-		return "chronik serve --config " + SettingsPlaceholder + " --data-dir " + advice.Quote(m.root)
+	case m.LacksSettings():
+		return advice.Command("serve").Flag("--config", SettingsPlaceholder).Flag("--data-dir", m.root)
 	}
-	command := "chronik serve --data-dir " + advice.Quote(m.root)
+	command := advice.Command("serve").Flag("--data-dir", m.root)
 	if m.identified && m.node != defaultNodeID {
-		command += fmt.Sprintf(" --node-id %d", m.node)
+		command = command.Flag("--node-id", m.node)
 	}
 	return command
 }
+
+// LacksSettings reports whether ServeCommand contains SettingsPlaceholder.
+func (m *Membership) LacksSettings() bool { return m.Member && m.settings == nil }
 
 // HasArchive reports whether the metadata is readable and records a manifest of an archive.
 func (m *Membership) HasArchive() bool { return m.image != nil && m.image.Archive.Head != "" }

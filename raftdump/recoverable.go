@@ -71,8 +71,8 @@ var ErrNewerRelease = errors.New("written by a newer release")
 func (d *Dir) RecoverableState() (*RecoverableState, error) {
 	id, known := d.readIdentity()
 	if !known {
-		return nil, fmt.Errorf("%s: the identity of the data directory cannot be read; run `chronik wal verify` on it",
-			d.Path)
+		return nil, fmt.Errorf("%s: the identity of the data directory cannot be read; run %s", d.Path,
+			d.command("wal verify").Quoted())
 	}
 	s, err := d.read(true)
 	if errors.Is(err, fs.ErrNotExist) { // raft/ is missing

@@ -1,6 +1,7 @@
 package raftdump
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -70,7 +71,7 @@ type verifier struct {
 func (v *verifier) report(f finding.Finding) {
 	f.SetDefaultReason()
 	if f.Verdict == finding.IOError || f.Verdict == finding.UnknownVersion {
-		f.Next = ""
+		f.Next = advice.Step{}
 	}
 	v.found = append(v.found, f)
 }
@@ -148,11 +149,11 @@ func (v *verifier) setRepairCommands() {
 
 // repairCommand returns the next command for Raft state with which a node cannot start as it is. For a cluster member
 // this is the serve command, because the member rejoins its cluster at startup.
-func (d *Dir) repairCommand() string {
+func (d *Dir) repairCommand() advice.Step {
 	if m := d.Membership(); m.Member {
 		return m.ServeCommand()
 	}
-	return d.command(verbRepair)
+	return advice.Command("raft hardstate repair", d.Root)
 }
 
 func (v *verifier) fillSummary(report *raftlog.Report) {
@@ -203,33 +204,33 @@ func (v *verifier) checkHardState() {
 			f.Code = statefile.LostCode([2]statefile.Copy{c[0].Copy, c[1].Copy}, f.Code)
 			f.Verdict = finding.Corrupt
 			f.LossSummary = "the term and vote of this member"
-			f.Next = v.d.command(verbHardState)
+			f.Next = v.d.hardStateCommand()
 			f.Evidence += fmt.Sprintf("; the other copy is unusable too: %s", c[1-i])
 		}
 		v.report(f)
 	}
 }
 
-// Subcommands that findings advise.
-const (
-	verbHardState = "raft hardstate"
-	verbSnapshots = "raft snapshot list"
-	verbDamaged   = "raft dump --damaged"
-	verbRepair    = "raft hardstate repair"
-)
+// command returns a step that runs a command on the data directory or, without one, on raft/.
+func (d *Dir) command(name string) advice.Step { return d.withPath(advice.Command(name)) }
 
-// command returns the command line that runs a subcommand on the data directory or, without one, on raft/.
-func (d *Dir) command(verb string) string {
-	path := d.Path
-	if d.Root != "" {
-		path = d.Root
-	}
-	return "chronik " + verb + " " + advice.Quote(path)
+// withPath adds the directory to a step that reads it, and --live if the node may be running.
+func (d *Dir) withPath(step advice.Step) advice.Step {
+	return step.OptionalFlag("--live", d.Live).Arg(cmp.Or(d.Root, d.Path))
 }
 
-// verbEntries returns the subcommand that shows the entries around an index.
-func verbEntries(index uint64) string {
-	return fmt.Sprintf("raft dump --from %d --to %d", max(index, 2)-1, index+1)
+func (d *Dir) hardStateCommand() advice.Step { return d.command("raft hardstate") }
+
+func (d *Dir) snapshotsCommand() advice.Step { return d.command("raft snapshot list") }
+
+// damagedCommand returns the command that shows the damaged entries.
+func (d *Dir) damagedCommand() advice.Step {
+	return d.withPath(advice.Command("raft dump").Switch("--damaged"))
+}
+
+// entriesCommand returns the command that shows the entries around an index.
+func (d *Dir) entriesCommand(index uint64) advice.Step {
+	return d.withPath(advice.Command("raft dump").Flag("--from", max(index, 2)-1).Flag("--to", index+1))
 }
 
 // checkSnapshots reports damaged, unknown, missing and surplus files in snapshots/.
@@ -248,7 +249,7 @@ func (v *verifier) checkSnapshots() {
 	newest, older := v.s.Newest, v.s.Older
 	if newest == nil {
 		v.report(finding.Finding{Code: finding.RaftSnapshotMissing, Verdict: finding.Corrupt, File: dir,
-			Record: "snapshots", Next: v.d.command(verbSnapshots),
+			Record: "snapshots", Next: v.d.snapshotsCommand(),
 			Evidence:    fmt.Sprintf("no intact snapshot among %s", humanize.Count(len(v.s.Snapshots), "file")),
 			LossSummary: "the metadata from before the first entry of the log"})
 		return
@@ -300,14 +301,17 @@ func (v *verifier) reportBadSnapshot(s *raftlog.StoredSnapshot) {
 	case s.ReadFailed:
 		f.Code, f.Verdict, f.Reason, f.Evidence = finding.ReadErrorCode(s.Err), finding.IOError, "", s.Problem
 	case v.s.Newest == nil:
-		f.Verdict, f.Next, f.Evidence = finding.Corrupt, v.d.command(verbSnapshots), "there is no intact snapshot"
+		f.Verdict = finding.Corrupt
+		f.Next = v.d.snapshotsCommand()
+		f.Evidence = "there is no intact snapshot"
 	case v.s.Newest.Index > s.Index:
 		f.Evidence = fmt.Sprintf("the snapshot at index %d is newer and intact", v.s.Newest.Index)
 	default:
 		f.Evidence = fmt.Sprintf("the snapshot at index %d and the log hold the same state", v.s.Newest.Index)
 		if v.lostEntries || v.hasFinding(finding.RaftIndexGap) || v.hasFinding(finding.RaftSnapshotMissing) ||
 			v.hasFinding(finding.RaftCommit) {
-			f.Verdict, f.Next = finding.Corrupt, v.d.command(verbSnapshots)
+			f.Verdict = finding.Corrupt
+			f.Next = v.d.snapshotsCommand()
 			f.Evidence = fmt.Sprintf(
 				"it is newer than the snapshot at index %d, and the log does not hold every entry after that index",
 				v.s.Newest.Index)
@@ -330,7 +334,8 @@ func (v *verifier) reportLogFindings() {
 			f.Verdict = finding.Torn
 			f.Evidence += "; no marker records it as durable, so it never left the node"
 		case f.Verdict == finding.Corrupt && w.LosesFrames():
-			f.Next, v.lostEntries = v.d.command(verbDamaged), true
+			f.Next = v.d.damagedCommand()
+			v.lostEntries = true
 		case f.Verdict == finding.Corrupt && w.Code != finding.ManifestLost:
 			f.Remedy = finding.Restart
 		case f.Verdict == finding.IOError:
@@ -376,7 +381,7 @@ func (v *verifier) checkIdentity() {
 	f := v.snapshotFinding(v.s.Newest, finding.Corrupt, finding.RaftMember,
 		"the members are %s, but %s has member %x: these files do not belong to the same data directory",
 		memberText(allMembers(conf)), datadir.IdentityBase, id.MemberID)
-	f.Next = v.d.command(verbHardState)
+	f.Next = v.d.hardStateCommand()
 	v.report(f)
 }
 

@@ -166,9 +166,8 @@ func (s *session) apply(o ApplyOptions) (*Outcome, error) {
 		return nil, err
 	}
 	if err := s.x.run(s.plan.Steps); err != nil {
-		return nil, fmt.Errorf("%w; the repair is only partly applied: run chronik repair apply %s %s to "+
-			"finish it, or chronik repair undo %s %s to undo it",
-			err, s.x.at.Flags(), s.plan.ID, s.x.at.Flags(), s.plan.ID)
+		return nil, fmt.Errorf("%w; the repair is only partly applied: run %s to finish it, or %s to undo it", err,
+			s.x.at.Command("repair apply", s.plan.ID), s.x.at.Command("repair undo", s.plan.ID))
 	}
 	// Every step is durable by now. After a crash before this write, the next Apply repeats the steps.
 	return out, s.complete(datadir.RepairApplied)

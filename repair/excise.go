@@ -66,7 +66,8 @@ func (d *Draft) scan(l *closedLog, visit func(*salvage.Batch) error) (err error)
 	for _, g := range l.damage {
 		if g.ReadErr != nil {
 			return fmt.Errorf("%w; no repair is planned on a disk that returns read errors: save what is readable "+
-				"with chronik wal replay %s --to-dir salvaged --skip-damaged", g.ReadErr, advice.Quote(d.Dir))
+				"with %s", g.ReadErr,
+				advice.Command("wal replay", d.Dir).Flag("--to-dir", "salvaged").Switch("--skip-damaged"))
 		}
 	}
 	return nil

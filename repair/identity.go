@@ -75,8 +75,8 @@ func RebuildIdentity(d *Draft) error {
 func (d *Draft) createIdentity(owners []owner) error {
 	if m := d.membership(); m.Member && !d.Standalone {
 		return fmt.Errorf("%w: this directory belongs to a cluster (%s), and a new identity would make it a cluster "+
-			"of its own; %s; only if no other node is left: chronik repair plan --standalone",
-			ErrRefused, m.Evidence, identityAdvice)
+			"of its own; %s; only if no other node is left: %s",
+			ErrRefused, m.Evidence, identityAdvice, d.standaloneCommand())
 	}
 	nodeID := int32(-1)
 	if settings := config.LocateNodeFiles(d.base, d.Dir); settings != nil {

@@ -65,7 +65,8 @@ func obeyDoctor(t *testing.T, m *vfs.Mem, from ...string) string {
 			must(t, err)
 		}
 		t.Logf("%s\n%v\nnext: %s", d.Diagnosis, d.Problems[0].Evidence, d.Next)
-		words := strings.Fields(strings.Replace(strings.TrimPrefix(d.Next, "chronik "), "OTHER_LOG_DIR", "/other", 1))
+		line := strings.TrimPrefix(d.Next.Line(), "chronik ")
+		words := strings.Fields(strings.Replace(line, "OTHER_LOG_DIR", "/other", 1))
 		switch obeyed = append(obeyed, words[0]); words[0] {
 		case "repair":
 			apply(planFrom(from...))

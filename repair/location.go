@@ -49,24 +49,21 @@ func (l Location) repairsDir() string {
 	return filepath.Clean(l.Dir) + ".repairs"
 }
 
-// Flags returns the command-line flags that name the location.
-func (l Location) Flags() string {
-	flags := advice.Quote(l.Dir)
-	if l.Repairs != "" {
-		flags += " --repairs " + advice.Quote(l.Repairs)
-	}
-	return flags
+// Command returns a step that runs a command on the location. args follow the directory.
+func (l Location) Command(name string, args ...any) advice.Step {
+	return l.withRepairs(advice.Command(name, l.Dir)).Arg(args...)
 }
 
-// NextCommand returns the command that completes an interrupted repair, or "" if none is needed.
-func (l Location) NextCommand(r *datadir.Repair) string {
-	switch {
-	case r.State == datadir.RepairUndoing:
-		return "chronik repair undo " + l.Flags() + " " + r.ID
-	case r.State.InProgress():
-		return "chronik repair apply " + l.Flags() + " " + r.ID
+// NextCommand returns the command that completes an interrupted repair, or no step if none is needed.
+func (l Location) NextCommand(r *datadir.Repair) advice.Step {
+	if !r.State.InProgress() {
+		return advice.Step{}
 	}
-	return ""
+	return l.withRepairs(r.NextCommand(l.Dir))
+}
+
+func (l Location) withRepairs(step advice.Step) advice.Step {
+	return step.OptionalFlag("--repairs", l.Repairs)
 }
 
 // validate rejects a Repairs that cannot be used.
@@ -123,9 +120,9 @@ func (l Location) checkNotInterrupted(except string) error {
 	repairs, err := l.List()
 	for i := range repairs {
 		if r := &repairs[i]; r.State.InProgress() && r.ID != except {
-			return fmt.Errorf("data directory %s: %w: %s (%s) is %s; finish it with %s, or undo it with chronik "+
-				"repair undo %s %s", l.Dir, datadir.ErrRepairInterrupted, r.ID, r.Verb, r.State, l.NextCommand(r),
-				l.Flags(), r.ID)
+			return fmt.Errorf("data directory %s: %w: %s (%s) is %s; finish it with %s, or undo it with %s",
+				l.Dir, datadir.ErrRepairInterrupted, advice.Escape(r.ID), r.Verb, r.State, l.NextCommand(r),
+				l.Command("repair undo", r.ID))
 		}
 	}
 	return err

@@ -82,8 +82,8 @@ func openPartitions(o recovery.Options, s *recovery.Survey, keys ...ident.TopicP
 	}
 	for _, p := range parts {
 		if p.OfflineErr != nil {
-			return nil, fmt.Errorf("open %s of %s: the partition is offline: %w; see chronik repair plan %s",
-				logstate.DirName(p.Topic(), p.Partition), o.Dir, p.OfflineErr, o.Dir)
+			return nil, fmt.Errorf("open %s of %s: the partition is offline: %w; see %s",
+				logstate.DirName(p.Topic(), p.Partition), o.Dir, p.OfflineErr, advice.Command("repair plan", o.Dir))
 		}
 	}
 	x := &partitionSet{o: o, survey: s}
@@ -160,8 +160,8 @@ func openPartition(o recovery.Options, topic string, number int32) (*partitionSe
 	name := logstate.DirName(topic, number)
 	for i := range s.WAL.Findings {
 		if v := s.WAL.Findings[i].Verdict; v == finding.Torn || v == finding.Ambiguous {
-			return nil, fmt.Errorf("open %s of %s: the end of the WAL is damaged (%s); truncate it first: chronik "+
-				"wal truncate %s --apply", name, o.Dir, v, o.Dir)
+			return nil, fmt.Errorf("open %s of %s: the end of the WAL is damaged (%s); truncate it first: %s",
+				name, o.Dir, v, advice.Command("wal truncate", o.Dir).Switch("--apply"))
 		}
 	}
 	for k, h := range s.Partitions {
@@ -169,8 +169,8 @@ func openPartition(o recovery.Options, topic string, number int32) (*partitionSe
 			return openPartitions(o, s, k)
 		}
 	}
-	return nil, fmt.Errorf("%s has no partition %s (chronik log verify %s lists its partitions): %w", o.Dir, name,
-		advice.Quote(o.Dir), fs.ErrNotExist)
+	return nil, fmt.Errorf("%s has no partition %s (%s lists its partitions): %w", o.Dir, name,
+		advice.Command("wal scan", o.Dir), fs.ErrNotExist)
 }
 
 // keptPartition is a partition whose files extend past the end of the truncated WAL.

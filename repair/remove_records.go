@@ -11,7 +11,6 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/segment"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -36,8 +35,8 @@ func RemoveRecords(d *Draft, topic string, number int32, first, last int64) erro
 	}
 	for _, g := range l.damage {
 		if !g.Torn && (len(r.edits[g.Segment]) > 0 || (g.First <= last && first <= g.Last)) {
-			return fmt.Errorf("%w: %s is damaged at offset %d; repair it first: chronik repair plan %s",
-				ErrRefused, l.name(), g.First, advice.Quote(d.Dir))
+			return fmt.Errorf("%w: %s is damaged at offset %d; repair it first: %s",
+				ErrRefused, l.name(), g.First, d.command("repair plan"))
 		}
 	}
 	if first < l.start || last >= r.end {

@@ -23,6 +23,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -91,12 +92,24 @@ type Draft struct {
 	knowsKafka  bool // the verb has treated the directory as Apache Kafka's
 	clusterWide bool // the loss applies to the whole cluster, not only to this node's replicas
 
+	repairs string // see Location.Repairs
+
 	plan *Plan
 	base vfs.FS // the unmodified file system under FS
 }
 
 // IsKafka reports whether the directory is a log directory of Apache Kafka.
 func (d *Draft) IsKafka() bool { return d.plan.Kafka }
+
+// command returns a step that runs a command which changes the draft's directory.
+func (d *Draft) command(name string) advice.Step {
+	return Location{Dir: d.Dir, Repairs: d.repairs}.Command(name)
+}
+
+// standaloneCommand returns the command that plans a repair as if the cluster had no other node.
+func (d *Draft) standaloneCommand() advice.Step {
+	return advice.Command("repair plan").Switch("--standalone").Arg(d.Dir)
+}
 
 // Path joins path elements to the data directory.
 func (d *Draft) Path(elements ...string) string {
@@ -145,7 +158,7 @@ func buildPlan(o Options, verb func(*Draft) error) (*Plan, error) {
 			"to, or remove the link", o.Verb, o.Dir, ErrRefused, name)
 	}
 	now := o.now().UTC().Truncate(time.Millisecond)
-	d := &Draft{FS: vfs.NewOverlay(o.FS), base: o.FS, Dir: filepath.Clean(o.Dir), Now: now}
+	d := &Draft{FS: vfs.NewOverlay(o.FS), base: o.FS, Dir: filepath.Clean(o.Dir), Now: now, repairs: o.Repairs}
 	d.plan = &Plan{
 		Created: now, Tool: o.Tool, Verb: o.Verb, Args: append([]string{}, o.Args...), Directory: absolutePath(o.Dir),
 	}

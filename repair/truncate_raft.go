@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -131,7 +132,7 @@ func TruncateRaft(d *Draft, index uint64) error {
 			"index %d, in term %d", index, v.report.Commit, v.report.Last, v.report.Term)
 	for i, e := range v.entries {
 		if i == maxDescribed {
-			d.AddSummary("and %d more; see chronik raft dump %s", len(v.entries)-i, d.Dir)
+			d.AddSummary("and %d more; see %s", len(v.entries)-i, advice.Command("raft dump", d.Dir))
 			break
 		}
 		d.AddSummary("removed: %s", e)

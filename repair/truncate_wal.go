@@ -360,7 +360,7 @@ func (d *Draft) recordIncident(i datadir.Incident) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	i.Next = "chronik repair status " + d.Dir
+	i.Next = d.command("repair status").Line()
 	id, err = dir.Report(i)
 	return id, errors.Join(err, dir.Close())
 }

@@ -20,8 +20,8 @@ func (l Location) LoadApplied(id string) (*Plan, error) {
 	if exists, err := vfs.Exists(l.FS, name); err != nil {
 		return nil, err
 	} else if !exists {
-		return nil, fmt.Errorf("%s has no repair %s: %w; see chronik repair status %s", l.Dir, id, ErrUnknownRepair,
-			l.Flags())
+		return nil, fmt.Errorf("%s has no repair %s: %w; see %s", l.Dir, id, ErrUnknownRepair,
+			l.Command("repair status"))
 	}
 	return Load(l.FS, name)
 }
@@ -31,7 +31,7 @@ func (l Location) checkID(id string) error {
 	if ValidID(id) {
 		return nil
 	}
-	return fmt.Errorf("%q is not a repair ID: %w; see chronik repair status %s", id, ErrUnknownRepair, l.Flags())
+	return fmt.Errorf("%q is not a repair ID: %w; see %s", id, ErrUnknownRepair, l.Command("repair status"))
 }
 
 // Undo restores the directory, byte for byte, to its state before a repair. It returns ErrStale if a file that the
@@ -60,7 +60,7 @@ func (s *session) checkUndo() error {
 	case err != nil:
 		return err
 	case !exists:
-		return fmt.Errorf("%w; see chronik repair status %s", ErrUnknownRepair, s.x.at.Flags())
+		return fmt.Errorf("%w; see %s", ErrUnknownRepair, s.x.at.Command("repair status"))
 	case !s.hasBegun():
 		return nil
 	}

@@ -2,13 +2,13 @@ package walinspect
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -20,7 +20,7 @@ type Diagnosis struct {
 	Live      bool            `json:"live,omitempty"`
 	Verdict   finding.Verdict `json:"verdict"`   // the most severe; "clean" if a node can start and nothing is lost
 	Diagnosis string          `json:"diagnosis"` // copied from the first problem
-	Next      string          `json:"next"`      // copied from the first problem
+	Next      advice.Step     `json:"next"`      // copied from the first problem
 	Problems  []Problem       `json:"problems"`  // in the order in which to deal with them
 	Findings  int             `json:"findings"`
 	// Membership is "member" if the directory belongs to a multi-node cluster, "single" if it does not, and "unknown"
@@ -29,6 +29,8 @@ type Diagnosis struct {
 	// HasArchive is set if the metadata shows that the cluster has written a continuous backup. The directory does not
 	// tell where that is, or how recent.
 	HasArchive bool `json:"has_archive,omitempty"`
+	// LacksSettings is set if Next has raftdump.SettingsPlaceholder in place of the node's properties file.
+	LacksSettings bool `json:"-"`
 }
 
 // Problem groups the findings that have the same cause.
@@ -39,7 +41,7 @@ type Problem struct {
 	Findings  int             `json:"findings"`
 	Evidence  []string        `json:"evidence"` // taken from the first maxEvidence findings
 	Lost      []string        `json:"lost,omitempty"`
-	Next      string          `json:"next"`
+	Next      advice.Step     `json:"next"`
 
 	first            finding.Finding
 	lost, files      map[string]bool
@@ -84,7 +86,8 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 	for _, f := range t.checkEnvironment() {
 		_ = classify(&f) // classify never fails
 	}
-	d.Verdict, d.Membership = d.Verdict.Overall(), t.membershipName()
+	d.Verdict = d.Verdict.Overall()
+	d.Membership = t.membershipName()
 	d.HasArchive = t.membership().HasArchive()
 	for i, p := range problems {
 		if p != nil {
@@ -95,28 +98,43 @@ func (t *Target) Diagnose(level Level) (*Diagnosis, error) {
 		}
 	}
 	if len(d.Problems) == 0 {
-		d.Problems, d.Diagnosis = []Problem{}, "Nothing is wrong."
+		d.Problems = []Problem{}
+		d.Diagnosis = "Nothing is wrong."
 		d.Next, _ = t.nextCommand(&finding.Finding{Verdict: finding.Notice})
 		if t.live {
-			d.Next = "chronik top" // the node is already running
+			d.Next = advice.Command("top") // the node is already running
 		}
+		d.LacksSettings = t.membership().LacksSettings() && t.startsNode(d.Next)
 		return d, err
 	}
 	// Apache Kafka is started last, because it may truncate a log that a plan could still repair.
 	var last []Problem
 	d.Problems = slices.DeleteFunc(d.Problems, func(p Problem) bool {
-		if p.Next == startKafka {
+		if isSameStep(p.Next, startKafka) {
 			last = append(last, p)
 		}
-		return p.Next == startKafka
+		return isSameStep(p.Next, startKafka)
 	})
 	d.Problems = append(d.Problems, last...)
-	d.Diagnosis, d.Next = d.Problems[0].Diagnosis, d.Problems[0].Next
+	d.Diagnosis = d.Problems[0].Diagnosis
+	d.Next = d.Problems[0].Next
+	d.LacksSettings = t.membership().LacksSettings() && t.startsNode(d.Next)
 	return d, err
 }
 
-// needsStoppedNode matches the commands that reject the directory of a running node.
-var needsStoppedNode = regexp.MustCompile(`^chronik (repair|recover|log reindex|wal truncate) `)
+// stoppedNodeCommands are the suggested commands that reject the directory of a running node.
+var stoppedNodeCommands = []string{
+	"repair plan", "repair apply", "repair undo", "log reindex", "wal truncate", "recover collect",
+}
+
+// clusterStatus is the next command for what only the running cluster can tell.
+var clusterStatus = advice.Command("cluster status")
+
+// startsNode reports whether a step starts the node of the target's data directory.
+func (t *Target) startsNode(step advice.Step) bool {
+	return isSameStep(step, t.serveCommand()) || isSameStep(step, t.startEmptyCommand(oldSuffix)) ||
+		isSameStep(step, t.startEmptyCommand(excludedSuffix))
+}
 
 // adviseForRunningNode corrects advice that assumes a stopped node.
 func (t *Target) adviseForRunningNode(p *Problem) {
@@ -127,10 +145,10 @@ func (t *Target) adviseForRunningNode(p *Problem) {
 	case !running:
 	case p.Code == "journal-mended":
 		p.Diagnosis += " The running node does not need the damaged segment, and a checkpoint removes it."
-		p.Next = "chronik cluster status"
+		p.Next = clusterStatus
 	case p.Code == "rolled-back", p.Code == "stopped-itself":
-		p.Next = "chronik cluster status"
-	case needsStoppedNode.MatchString(p.Next) || strings.HasSuffix(p.Next, t.serveCommand()):
+		p.Next = clusterStatus
+	case slices.Contains(stoppedNodeCommands, p.Next.Name()) || t.startsNode(p.Next):
 		p.Diagnosis += " Stop the node first."
 	}
 }
@@ -150,7 +168,7 @@ func (p *Problem) add(f *finding.Finding) {
 			p.Lost = append(p.Lost, text)
 		}
 	}
-	if p.first.Next == startKafka && f.Next != startKafka {
+	if isSameStep(p.first.Next, startKafka) && !isSameStep(f.Next, startKafka) {
 		p.first = *f
 	}
 	// The advice is about the finding with the lowest offset.
@@ -174,20 +192,15 @@ func (t *Target) explainProblem(p *Problem, c *cause) {
 		p.Diagnosis = fmt.Sprintf(a.diagnosis, f.File)
 	}
 	p.Next = f.Next
-	if c.next == "" || t.Root == "" || t.Kafka {
+	if c.next == nil || t.Root == "" || t.Kafka {
 		return
 	}
-	if c.next == "{SERVE}" {
-		p.Next = t.serveCommand()
-		return
-	}
-	p.Next = strings.NewReplacer("{DIR}", quote(t.Root), "{PATH}", quote(t.Path)).Replace(c.next)
+	p.Next = c.next(t)
 	// A batch with a valid CRC is as its producer sent it, so a repair plan finds nothing wrong with it.
 	if first, last, ok := f.OffsetRange(); ok && f.Code == finding.BadRecords && f.Partition != nil {
 		p.Diagnosis = fmt.Sprintf("A batch has records that cannot be decoded (%s), so consumers fail there. Removing "+
 			"its offsets keeps all other records.", f.File)
-		p.Next = fmt.Sprintf("chronik wal truncate %s --partition %s --offset %d-%d", quote(t.Root),
-			quote(fmt.Sprintf("%s-%d", f.Topic, *f.Partition)), first, last)
+		p.Next = t.removeRecordsCommand(fmt.Sprintf("%s-%d", f.Topic, *f.Partition), first, last)
 	}
 }
 
@@ -209,7 +222,7 @@ func NextCommands() []string {
 			t.setNextCommand(&f)
 			p := &Problem{first: f}
 			t.explainProblem(p, &causes[i])
-			out = append(out, f.Next, p.Next)
+			out = append(out, f.Next.Line(), p.Next.Line())
 		}
 	}
 	slices.Sort(out)

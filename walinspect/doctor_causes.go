@@ -7,6 +7,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // cause is a class of problems, with the diagnosis and the next command for it.
@@ -14,9 +15,8 @@ type cause struct {
 	code      string
 	matches   func(f *finding.Finding) bool
 	diagnosis string // %s is replaced by the file of the first finding
-	// next is a command template with the placeholders {DIR}, {PATH} and {SERVE}. If it is
-	// empty, the command of the first finding is used.
-	next string
+	// next returns the command for a data directory. If it is nil, the command of the first finding is used.
+	next func(*Target) advice.Step
 }
 
 func inDir(f *finding.Finding, dir string) bool {
@@ -31,9 +31,6 @@ func corruptWith(codes ...finding.Code) func(f *finding.Finding) bool {
 }
 
 func isLog(f *finding.Finding) bool { return strings.HasSuffix(f.File, ".log") }
-
-// repairPlan is the next command for damage that can be repaired with the data on this machine.
-const repairPlan = "chronik repair plan {DIR}"
 
 // isRepairedAtStartup reports whether a finding is corruption that the node repairs at startup without any loss.
 func isRepairedAtStartup(f *finding.Finding) bool { return isCorrupt(f) && f.Remedy == finding.Restart }
@@ -58,14 +55,14 @@ var causes = []cause{
 		matches: hasCode(finding.ReadOnlyDisk),
 		diagnosis: "The file system is mounted read-only, which Linux does after a disk error. No node can start " +
 			"until it is writable again. Check the kernel log (dmesg) first.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:    "other-owner",
 		matches: hasCode(finding.OtherOwner),
 		diagnosis: "The owner of the directory cannot write to %s, so a node that runs as this user cannot start. " +
 			"Give the owner write access to all files (chown -R, chmod -R u+w).",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code: "denied",
@@ -74,7 +71,7 @@ var causes = []cause{
 		},
 		diagnosis: "The current user cannot read %s, so the directory cannot be checked. Run doctor again with " +
 			"permission to read it. The user that runs the node must own all files (chown -R).",
-		next: "sudo chronik doctor {DIR}",
+		next: func(t *Target) advice.Step { return t.DoctorCommand().Sudo() },
 	},
 	{
 		code:    "not-writable",
@@ -92,7 +89,9 @@ var causes = []cause{
 		matches: func(f *finding.Finding) bool { return f.Verdict == finding.IOError },
 		diagnosis: "Reading %s fails with an I/O error. Nothing is truncated because of an I/O error. If the disk " +
 			"cannot be made readable again, copy everything that is readable to a new directory on another disk.",
-		next: "chronik wal replay {DIR} --to-dir salvaged --skip-damaged",
+		next: func(t *Target) advice.Step {
+			return advice.Command("wal replay", t.Root).Flag("--to-dir", "salvaged").Switch("--skip-damaged")
+		},
 	},
 	{
 		code:    "excluded",
@@ -109,14 +108,16 @@ var causes = []cause{
 			"directory; what the others have acknowledged without this node then remains only in their old " +
 			"directories. To keep their state instead, move this directory aside and start the node with an empty " +
 			"one; the cluster then lacks those topics and records until you copy them with chronik wal replay.",
-		next: "chronik recover collect {DIR} --out survivors.json",
+		next: func(t *Target) advice.Step {
+			return advice.Command("recover collect", t.Root).Flag("--out", "survivors.json")
+		},
 	},
 	{
 		code:    "other-node",
 		matches: hasCode(finding.OtherNode),
 		diagnosis: "This directory belongs to a different node than the one in the settings (%s): volumes were " +
 			"swapped. Mount this node's own volume, and then start the node.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:    "other-directory",
@@ -124,14 +125,14 @@ var causes = []cause{
 		diagnosis: "The directory contains files of a different data directory or topic (%s). Restore the original " +
 			"files if you have them. Otherwise a repair plan continues with the files that belong to this " +
 			"directory.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "identity-lost",
 		matches: corruptWith(finding.IdentityLost),
 		diagnosis: "Neither copy of the identity file is usable. Restore identity.0 if you have a backup. Otherwise " +
 			"a repair plan rebuilds it from the other files in the directory.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "journal-gone",
@@ -139,21 +140,21 @@ var causes = []cause{
 		diagnosis: "wal/ is missing, including the checkpoint and the records that were acknowledged after it. " +
 			"Restore wal/ if you have a backup. Otherwise a repair plan lets the node continue with the records in " +
 			"the partition logs.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "checkpoint-lost",
 		matches: corruptWith(finding.CheckpointLost, finding.CheckpointOld),
 		diagnosis: "No copy of the checkpoint is usable, and a bootstrapped node cannot start without one. A repair " +
 			"plan rebuilds it from the partition logs and the WAL.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "journal-older",
 		matches: hasCode(finding.TailTruncated),
 		diagnosis: "wal/ is older than the partition logs (%s). Restore the latest wal/ if you have it. Otherwise a " +
 			"repair plan replaces it and keeps the records in the partition logs.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "journal-unusable",
@@ -162,7 +163,7 @@ var causes = []cause{
 			"succeed. Remove the cause that the evidence names: mount the missing volume, or repair the file system " +
 			"(fsck). If that is impossible, move the directory aside. A member of a cluster then starts with an " +
 			"empty one and copies its replicas from the others, and a single node needs its backup.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code: "manifest-lost",
@@ -170,7 +171,7 @@ var causes = []cause{
 			return isCorrupt(f) && hasCodeIn(datadir.WALDir, finding.ManifestLost)(f)
 		},
 		diagnosis: "Neither copy of the WAL manifest is usable. A repair plan rebuilds it from the WAL segments.",
-		next:      repairPlan,
+		next:      (*Target).repairCommand,
 	},
 	{
 		code:    "raft-gone",
@@ -178,14 +179,14 @@ var causes = []cause{
 		diagnosis: "raft/ is missing, and with it the cluster metadata. Restore raft/ if you have a backup. " +
 			"Otherwise a repair plan lets the node continue with the topics on this disk; topic configurations, " +
 			"users, ACLs and quotas are then lost.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "raft-damaged",
 		matches: func(f *finding.Finding) bool { return isCorrupt(f) && inDir(f, datadir.RaftDir) },
 		diagnosis: "This node's Raft state is damaged (%s). The node cannot start, because it must not vote with " +
 			"that state.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:      "renamed",
@@ -199,7 +200,7 @@ var causes = []cause{
 		},
 		diagnosis: "A WAL segment is missing (%s). Restore it if you have a backup. Otherwise only those of its " +
 			"records survive that had already been written to the partition logs.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code: "log-short",
@@ -211,27 +212,27 @@ var causes = []cause{
 		diagnosis: "Files of a partition log are missing or shorter than the checkpoint says (%s), and no other file " +
 			"here has their records. Restore the files if you have a backup; until then the node serves the other " +
 			"partitions. Otherwise a repair plan lets the partition continue with the remaining records.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "partition-stopped",
 		matches: corruptWith(finding.PartitionOffline),
 		diagnosis: "A partition (%s) lost acknowledged records and stays offline until an operator repairs it. The " +
 			"node serves the other partitions.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "journal-mended",
 		matches: func(f *finding.Finding) bool { return isRepairedAtStartup(f) && inDir(f, datadir.WALDir) },
 		diagnosis: "The WAL is damaged (%s), but the partition logs hold everything that was in the damaged part. " +
 			"The node recovers without loss at the next startup.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:      "journal-damaged",
 		matches:   func(f *finding.Finding) bool { return isCorrupt(f) && inDir(f, datadir.WALDir) },
 		diagnosis: "The WAL is damaged in a part that had been fsynced (%s). Only a repair plan states the whole loss.",
-		next:      repairPlan,
+		next:      (*Target).repairCommand,
 	},
 	{
 		code: "no-index",
@@ -251,7 +252,7 @@ var causes = []cause{
 		},
 		diagnosis: "A partition log is damaged (%s). The node starts, but reads of the damaged offsets fail. " +
 			"A repair plan discards only the damaged batches.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code: "log-end-unknown",
@@ -260,7 +261,7 @@ var causes = []cause{
 		},
 		diagnosis: "A partition log ends in bytes that are not a valid batch (%s), and no checkpoint shows whether " +
 			"they held records. A repair plan uses the WAL to decide.",
-		next: repairPlan,
+		next: (*Target).repairCommand,
 	},
 	{
 		code:    "undecided",
@@ -268,7 +269,7 @@ var causes = []cause{
 		diagnosis: "The end of the WAL is damaged (%s). This is either an interrupted write or corruption of records " +
 			"that may have been acknowledged. At startup the node keeps what is intact, saves a copy of the damaged " +
 			"bytes and continues to serve.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code: "derived-damaged",
@@ -277,14 +278,14 @@ var causes = []cause{
 		},
 		diagnosis: "Files that are derived from the batches are damaged (%s). No record is lost, and the files can " +
 			"be rebuilt.",
-		next: "chronik log reindex {DIR}",
+		next: (*Target).reindexCommand,
 	},
 	{
 		code:    "rolled-back",
 		matches: hasCode(finding.RolledBack),
 		diagnosis: "This directory is older than what its node had acknowledged (%s). Start the node while the other " +
 			"nodes are running, and it copies the missing data from them.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		// Every finding in a data directory of chronik has a more specific cause. Those in Apache Kafka's checkpoints
@@ -299,35 +300,35 @@ var causes = []cause{
 		matches: hasCode(finding.DiskFull),
 		diagnosis: "The disk that holds %s is full, and startup needs free space on it. Free up space outside the " +
 			"data directory or enlarge the disk, then start the node.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:    "disk-low",
 		matches: hasCode(finding.DiskLow),
 		diagnosis: "The disk is nearly full. The node can start, but it rejects new records, or soon will, until " +
 			"topics or records are deleted or the disk is enlarged.",
-		next: "chronik wal stats --live {DIR}",
+		next: func(t *Target) advice.Step { return advice.Command("wal stats").Switch("--live").Arg(t.Root) },
 	},
 	{
 		code:    "stopped-itself",
 		matches: hasCode(finding.StoppedItself),
 		diagnosis: "The node stopped itself, and has not been ready since. The evidence gives the cause and how to " +
 			"remove it. Do that first, because the node otherwise stops again.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:    "torn-tail",
 		matches: func(f *finding.Finding) bool { return f.Verdict == finding.Torn },
 		diagnosis: "A write was interrupted (%s). It was never acknowledged, and the node truncates it at the next " +
 			"startup.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:    "founding",
 		matches: hasCode(finding.BootstrapIncomplete),
 		diagnosis: "The first startup of the node was interrupted. Nothing was ever acknowledged, and the next " +
 			"startup bootstraps the node again.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code: "sums",
@@ -336,7 +337,7 @@ var causes = []cause{
 		},
 		diagnosis: "Checksum files or other auxiliary files of a partition log are missing or damaged (%s). No " +
 			"record depends on them.",
-		next: "chronik log reindex {DIR}",
+		next: (*Target).reindexCommand,
 	},
 	{
 		code: "copy",
@@ -344,18 +345,18 @@ var causes = []cause{
 			finding.Foreign, finding.FormatVersion),
 		diagnosis: "One of the two copies of a state file (%s) is unusable or out of date. The other copy is " +
 			"complete, and the node rewrites this one at the next startup.",
-		next: "{SERVE}",
+		next: (*Target).serveCommand,
 	},
 	{
 		code:      "unknown-file",
 		matches:   hasCode(finding.UnknownFile),
 		diagnosis: "The directory contains a file that does not belong to chronik (%s). Nothing depends on it.",
-		next:      "{SERVE}",
+		next:      (*Target).serveCommand,
 	},
 	{
 		code:      "notice",
 		matches:   func(*finding.Finding) bool { return true },
 		diagnosis: "There is a notice that needs no action (%s).",
-		next:      "{SERVE}",
+		next:      (*Target).serveCommand,
 	},
 }

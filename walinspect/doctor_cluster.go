@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/raftdump"
 )
 
@@ -110,7 +111,7 @@ func (t *Target) adviseForCluster(p *Problem) {
 			"If the disk cannot be made readable again, keep the directory and start the node with an empty one, on "+
 			"an intact disk. It copies its replicas from the other nodes. Only if none of them is left: %s",
 			p.first.File, m.Evidence, p.Next)
-		p.Next = t.startEmptyCommand(".old")
+		p.Next = t.startEmptyCommand(oldSuffix)
 		return
 	}
 	if t.Root == "" || t.Kafka || (p.part == noPart && partByCode[p.Code] == noPart) {
@@ -136,8 +137,8 @@ func (t *Target) adviseWithoutClusterID(p *Problem) {
 	if m := t.membership(); m.Member {
 		p.Diagnosis += fmt.Sprintf("Otherwise move the directory aside, and the node rejoins its cluster (%s) with "+
 			"an empty one. Partitions that have no other replica remain only in the old directory. Only if no other "+
-			"node is left: chronik repair plan --standalone", m.Evidence)
-		p.Next = t.startEmptyCommand(".old")
+			"node is left: %s", m.Evidence, advice.Command("repair plan").Switch("--standalone").Arg(t.Root))
+		p.Next = t.startEmptyCommand(oldSuffix)
 		return
 	}
 	p.Diagnosis += "Otherwise a repair plan makes it a new single-node cluster with the topics on this disk. It is " +
@@ -145,9 +146,15 @@ func (t *Target) adviseWithoutClusterID(p *Problem) {
 		"and start the node with its usual settings, and it rejoins."
 }
 
+// The suffixes of a directory that is moved aside.
+const (
+	oldSuffix      = ".old"
+	excludedSuffix = ".excluded"
+)
+
 // startEmptyCommand returns the command that adds a suffix to the directory's name, and starts the node without it.
-func (t *Target) startEmptyCommand(suffix string) string {
-	return fmt.Sprintf("mv -nT %s %s && %s", quote(t.Root), quote(t.Root+suffix), t.serveCommand())
+func (t *Target) startEmptyCommand(suffix string) advice.Step {
+	return advice.Program("mv").Switch("-nT").Arg(t.Root, t.Root+suffix).Then(t.serveCommand())
 }
 
 // leaveToPeers advises starting the node, which then resyncs the lost data from the other nodes.
@@ -171,12 +178,12 @@ func (t *Target) leaveToPeers(p *Problem) {
 		p.Diagnosis = fmt.Sprintf("This node's replica of a partition is damaged (%s). The node has already run with "+
 			"this damage, and the partition's leader was damaged too, so only the running cluster can determine "+
 			"which records are left. Keep this node running, or start it again: %s", p.first.File, t.serveCommand())
-		p.Next = "chronik cluster status"
+		p.Next = clusterStatus
 		return
 	}
 	p.Next = t.serveCommand()
 	if t.live {
-		p.Next = "chronik cluster status"
+		p.Next = clusterStatus
 	}
 }
 
@@ -195,13 +202,13 @@ func (t *Target) checkExcluded() []finding.Finding {
 		Evidence: marker.Reason, Remedy: finding.Examine,
 		// Without a RecoveryEpoch, this directory is a copy. The node runs on the original, so the copy must not be
 		// started.
-		Next: "chronik cluster status",
+		Next: clusterStatus,
 	}
 	if err != nil {
 		f.Evidence = err.Error()
 	}
 	if marker.RecoveryEpoch > 0 {
-		f.Next = t.startEmptyCommand(".excluded")
+		f.Next = t.startEmptyCommand(excludedSuffix)
 	}
 	f.SetDefaultReason()
 	return []finding.Finding{f}
@@ -258,7 +265,9 @@ func (t *Target) checkStoppedItself() []finding.Finding {
 	}
 	switch {
 	case t.membership().IsDivergence(stop):
-		f.Code, f.Verdict, f.Remedy = finding.Diverged, finding.Corrupt, finding.Examine
+		f.Code = finding.Diverged
+		f.Verdict = finding.Corrupt
+		f.Remedy = finding.Examine
 	case stop.Reason == datadir.ReasonDiverged:
 		return nil // the Raft state has been replaced since
 	}

@@ -39,7 +39,7 @@ func (t *Target) checkWritable() (found []finding.Finding) {
 		return nil
 	}
 	f := finding.Finding{Code: finding.NotWritable, Verdict: finding.Notice, File: t.rel(name), Record: "permissions",
-		Evidence: "the current user can read it but cannot write to it", Next: "ls -ld " + quote(name)}
+		Evidence: "the current user can read it but cannot write to it", Next: listCommand("-ld", name)}
 	if name == t.Root {
 		f.File = name
 	}

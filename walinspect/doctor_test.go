@@ -58,7 +58,7 @@ func TestCausesAreComplete(t *testing.T) {
 		target.explainProblem(p, &causes[i])
 		code := causes[i].code
 		seen[code] = true
-		if f.Next == "" || p.Next == "" || p.Diagnosis == "" || strings.ContainsAny(p.Next, "{}") ||
+		if f.Next.IsZero() || p.Next.IsZero() || p.Diagnosis == "" ||
 			(f.Verdict != finding.Notice && (code == "notice" || code == "damaged")) {
 			t.Errorf("%s %s in %s: problem %s, %q, next %q", f.Verdict, f.Code, f.File, code, p.Diagnosis, p.Next)
 		}

@@ -8,17 +8,18 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/walinspect/records"
 )
 
 // startKafka is the next command for findings that Apache Kafka resolves at startup, or that no tool can repair.
-const startKafka = "bin/kafka-server-start.sh config/server.properties"
+var startKafka = advice.Program("bin/kafka-server-start.sh", "config/server.properties")
 
 // remedy is a diagnosis and the command that acts on it.
 type remedy struct {
 	diagnosis string // %s is replaced by the file of the finding
-	command   string
+	command   advice.Step
 	remedy    finding.Remedy
 }
 
@@ -60,7 +61,7 @@ func (t *Target) kafkaAdvice(f *finding.Finding) (a remedy, ok bool) {
 	case t.canPlanKafkaRepair(f):
 		return remedy{"A file that is derived from the batches is damaged (%s). No record is lost. Rebuild it before " +
 			"you start Apache Kafka, which would either trust it or fail to load the partition.",
-			t.reindexCommand(f), finding.Rebuild}, true
+			t.reindexKafkaCommand(f), finding.Rebuild}, true
 	case kind == segment.EpochFile:
 		return t.moveAway(f, "The list of leader epochs is damaged (%s). No record is lost. Move the file away, and "+
 			"Apache Kafka starts a new list."), true
@@ -84,24 +85,24 @@ func isTornKafkaWrite(f *finding.Finding) bool {
 	return f.Verdict != finding.Corrupt && f.Code == finding.Truncated
 }
 
-func (t *Target) reindexCommand(f *finding.Finding) string {
-	return fmt.Sprintf("chronik log reindex %s --partition %s", quote(t.Root),
-		quote(filepath.Base(filepath.Dir(f.File))))
+func (t *Target) reindexKafkaCommand(f *finding.Finding) advice.Step {
+	return t.reindexCommand().Flag("--partition", filepath.Base(filepath.Dir(f.File)))
 }
 
 // moveAway advises renaming the file of a finding to a name that Kafka ignores.
 func (t *Target) moveAway(f *finding.Finding, diagnosis string) remedy {
-	path, suffix := t.abs(f.File), ".bad"
+	path := t.abs(f.File)
+	suffix := ".bad"
 	for n := 2; t.exists(filepath.Dir(path), filepath.Base(path)+suffix); n++ {
 		suffix = fmt.Sprint(".bad", n)
 	}
-	return remedy{diagnosis, "mv -n " + quote(path) + " " + quote(path+suffix), finding.Rebuild}
+	return remedy{diagnosis, moveCommand(path, path+suffix), finding.Rebuild}
 }
 
 func (t *Target) missingKafkaIndexAdvice(f *finding.Finding) remedy {
 	if t.canPlanKafkaRepair(f) {
 		return remedy{"Indexes are missing (%s). No record is lost. Apache Kafka rebuilds a missing offset index at " +
-			"startup, but not a missing time index.", t.reindexCommand(f), finding.Rebuild}
+			"startup, but not a missing time index.", t.reindexKafkaCommand(f), finding.Rebuild}
 	}
 	return remedy{"Indexes are missing (%s). No record is lost, and Apache Kafka rebuilds the indexes of a segment " +
 		"whose offset index is missing at its next startup.", startKafka, finding.Rebuild}
@@ -120,14 +121,13 @@ func (t *Target) kafkaLogAdvice(f *finding.Finding) remedy {
 	case canPlan && hasOffsets && f.Code == finding.BadRecords:
 		return remedy{"A batch has records that cannot be decoded (%s), so consumers fail there. Removing its " +
 			"offsets keeps all other records.",
-			fmt.Sprintf("chronik wal truncate %s --partition %s --offset %d-%d", quote(t.Root),
-				quote(filepath.Base(filepath.Dir(f.File))), first, last), finding.Examine}
+			t.removeRecordsCommand(filepath.Base(filepath.Dir(f.File)), first, last), finding.Examine}
 	case canPlan:
 		return remedy{damaged + "A repair plan discards only the damaged batches, or takes them from another " +
-			"broker's directory with --from.", "chronik repair plan " + quote(t.Root), finding.Examine}
+			"broker's directory with --from.", t.repairCommand(), finding.Examine}
 	}
 	return remedy{damaged + "Back up the file first, then let this replica fetch the partition from another replica.",
-		"chronik wal dump --damaged " + quote(t.abs(f.File)), finding.Examine}
+		t.dumpFileCommand(t.abs(f.File)), finding.Examine}
 }
 
 // missingKafkaDataAdvice returns the advice for missing segments, partitions and log ends.
@@ -143,7 +143,7 @@ func (t *Target) missingKafkaDataAdvice(f *finding.Finding) remedy {
 	case t.canPlanKafkaRepair(f):
 		return remedy{missing + "Otherwise a repair plan takes them from another broker's directory with --from, or " +
 			"states their loss. Kafka would start without an error and continue with the remaining records.",
-			"chronik repair plan " + quote(t.Root), finding.Examine}
+			t.repairCommand(), finding.Examine}
 	}
 	return remedy{missing + "Kafka starts without an error and continues with the remaining records. If another " +
 		"broker leads the partition, first move the partition's directory out of the log directory, and this replica " +
@@ -166,13 +166,13 @@ func (t *Target) topicIDAdvice(f *finding.Finding) remedy {
 		if text, err := vfs.ReadFile(t.disk, other, maxSmallFile); err == nil {
 			if _, err := segment.DecodeMetadata(text); err == nil {
 				return remedy{diagnosis + "Copy it from another partition of the topic.",
-					"cp " + quote(other) + " " + quote(path), finding.Rebuild}
+					advice.Program("cp", other, path), finding.Rebuild}
 			}
 		}
 	}
 	other := filepath.Join("OTHER_LOG_DIR", filepath.Base(filepath.Dir(path)), segment.MetaFileName)
 	return remedy{diagnosis + "Copy it from a backup or from another replica: replace OTHER_LOG_DIR with that log " +
-		"directory.", "cp " + quote(other) + " " + quote(path), finding.Examine}
+		"directory.", advice.Program("cp", other, path), finding.Examine}
 }
 
 // kraftAdvice returns the advice for damage to the metadata log or its snapshots, which plans never change.
@@ -183,11 +183,13 @@ func (t *Target) kraftAdvice(f *finding.Finding) remedy {
 		return t.moveAway(f, "A metadata snapshot is damaged (%s). The metadata log still begins at offset 0, so "+
 			"nothing is lost. Move the file away, and Apache Kafka reads the log instead.")
 	}
+	describeQuorum := advice.Program("bin/kafka-metadata-quorum.sh").Flag("--bootstrap-server", "OTHER_BROKER").
+		Arg("describe").Switch("--status")
 	return remedy{"Apache Kafka's metadata is damaged or missing (%s). No plan repairs it, because it would then " +
 		"contradict the other controllers. If a majority of the controllers is intact and running, move the " +
 		"metadata partition out of the log directory, and this node fetches it again. Otherwise copy the cluster " +
 		"with 'chronik wal replay --to-dir'. The next command shows whether the controllers have a leader.",
-		"bin/kafka-metadata-quorum.sh --bootstrap-server OTHER_BROKER describe --status", finding.Examine}
+		describeQuorum, finding.Examine}
 }
 
 // isMissingKafkaData reports whether a finding is about records that are gone, although other files show that they

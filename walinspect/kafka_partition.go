@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -90,7 +91,7 @@ func (v *verifier) verifyKafkaDir() error {
 		v.report(finding.Finding{
 			Code: finding.RepairInterrupted, Verdict: finding.Corrupt, File: datadir.UnfinishedDir, Record: "repair",
 			Evidence: "a repair was interrupted, and Apache Kafka does not start until it is finished or undone",
-			Next:     "chronik repair status " + quote(v.t.Root),
+			Next:     advice.Command("repair status", v.t.Root),
 		})
 	}
 	checkpoints := v.readKafkaCheckpoints()
@@ -171,7 +172,7 @@ func (v *verifier) reportDanglingLinks(only string) (dirs []string) {
 		dirs = append(dirs, e.Name())
 		v.report(finding.Finding{Code: finding.DanglingLink, Verdict: finding.Corrupt, File: e.Name(), Record: "link",
 			Topic: topic, Partition: &number,
-			Evidence: "it is a dangling symbolic link", Next: "ls -l " + quote(filepath.Join(v.t.Root, e.Name()))})
+			Evidence: "it is a dangling symbolic link", Next: listCommand("-l", filepath.Join(v.t.Root, e.Name()))})
 	}
 	return dirs
 }

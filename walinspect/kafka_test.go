@@ -160,7 +160,7 @@ func isInBaseOffset(t *testing.T, name string, at int64) bool {
 // hasFindingAt reports whether a complete finding covers the given byte or the whole file.
 func hasFindingAt(found []finding.Finding, file string, at int64) bool {
 	for _, f := range found {
-		if filepath.Base(f.File) == file && f.Evidence != "" && f.Next != "" && f.Reason != "" &&
+		if filepath.Base(f.File) == file && f.Evidence != "" && !f.Next.IsZero() && f.Reason != "" &&
 			(f.Length == 0 || (at >= f.Offset && at < f.Offset+f.Length)) {
 			return true
 		}
@@ -334,7 +334,7 @@ func TestDoctorKafka(t *testing.T) {
 		must(t, err)
 		d, err := target.Diagnose(Default)
 		must(t, err)
-		if d.Next != want.next ||
+		if d.Next.Line() != want.next ||
 			(want.code != "" && (d.Problems[0].Code != want.code || !strings.Contains(d.Diagnosis, "Apache Kafka"))) {
 			t.Errorf("%s: %+v", name, d)
 		}

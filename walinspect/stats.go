@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -52,7 +53,7 @@ type StatsSummary struct {
 	Findings map[finding.Verdict]int `json:"findings"` // number of findings by verdict; Verify lists them
 	Bytes    int64                   `json:"bytes_read"`
 	Seconds  float64                 `json:"seconds"`
-	Next     string                  `json:"next,omitempty"` // the command that lists the skipped damage
+	Next     advice.Step             `json:"next,omitzero"` // the command that lists the skipped damage
 }
 
 // statsCollector holds the state of one call of Stats.
@@ -106,7 +107,7 @@ func (t *Target) Stats(o StatsOptions, emit func(*TopicStats) error) (*StatsSumm
 	sum.Topics = len(names)
 	sum.Verdict, sum.Findings = s.v.sum.Verdict.Overall(), s.v.sum.Findings
 	if sum.Verdict != finding.Clean {
-		sum.Next = "chronik wal verify " + quote(t.Path)
+		sum.Next = t.verifyCommand()
 	}
 	sum.Bytes, sum.Seconds = t.fs.done.Load(), time.Since(began).Seconds()
 	if s.v.nodeStarted {
@@ -140,7 +141,8 @@ func (s *statsCollector) run() error {
 		return s.countWAL(path, "")
 	case WALFile:
 		if t.logKind() == wal.KindRaft {
-			return fmt.Errorf("%s: %w: it belongs to the Raft log; use chronik raft dump", t.Path, ErrNoTopics)
+			return fmt.Errorf("%s: %w: it belongs to the Raft log; use %s", t.Path, ErrNoTopics,
+				t.raftDumpCommand(filepath.Dir(path)))
 		}
 		return s.countWAL(filepath.Dir(path), path)
 	case TopicsDir, KafkaDir:
@@ -152,7 +154,11 @@ func (s *statsCollector) run() error {
 		_, base, _ := segment.ParseName(filepath.Base(t.segment))
 		return s.countSegment(p, base, -1, 0)
 	}
-	return fmt.Errorf("%s: %w: it is a %s; use chronik raft dump", t.Path, ErrNoTopics, t.Kind)
+	return fmt.Errorf("%s: %w: it is a %s; use %s", t.Path, ErrNoTopics, t.Kind, t.raftDumpCommand(path))
+}
+
+func (t *Target) raftDumpCommand(dir string) advice.Step {
+	return advice.Command("raft dump").OptionalFlag("--live", t.live).Arg(dir)
 }
 
 // countBatch adds the records of a batch whose offset is at least from to the batch's row.
@@ -242,8 +248,8 @@ func (s *statsCollector) countReplayed(
 		Partition: func(o recovery.Outcome) { outcomes = append(outcomes, o) },
 	})
 	if err != nil {
-		return nil, 0, fmt.Errorf("%w; to count only its partition logs: chronik wal stats %s", err,
-			quote(filepath.Join(t.Root, datadir.TopicsDir)))
+		return nil, 0, fmt.Errorf("%w; to count only its partition logs: %s", err,
+			t.reading(advice.Command("wal stats"), filepath.Join(t.Root, datadir.TopicsDir)))
 	}
 	s.last = report.WAL.Last
 	if t.live {

@@ -171,7 +171,7 @@ func TestStatsGoesOnPastDamage(t *testing.T) {
 		must(t, fs.Flip(filepath.Join("/kafka/orders-0", segment.Log.Name(9)), 80, 1))
 		rows, sum := runStats(t, fs, "/kafka", StatsOptions{})
 		if len(rows) != 1 || rows[0].Records != 15 || sum.Verdict != c.want || sum.Findings[c.want] != 1 ||
-			sum.Next != "chronik wal verify /kafka" {
+			sum.Next.Line() != "chronik wal verify /kafka" {
 			t.Errorf("%s: %+v %+v", name, rows, sum)
 		}
 	}

@@ -173,7 +173,8 @@ func (v *verifier) report(f finding.Finding) {
 	} else if f.Code == finding.BadSum && v.badBatches[f.File] {
 		// The mismatch with chronik.sums is caused by the damaged batch. Do not advise a reindex, because rebuilt
 		// checksums would match the damaged bytes and hide them.
-		f.Next, f.Remedy = "chronik wal dump --damaged "+quote(v.t.dumpablePath(v.t.abs(f.File))), finding.Examine
+		f.Next = v.t.dumpFileCommand(v.t.dumpablePath(v.t.abs(f.File)))
+		f.Remedy = finding.Examine
 	}
 	v.t.setNextCommand(&f)
 	f.SetDefaultReason()

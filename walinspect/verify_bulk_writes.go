@@ -164,7 +164,7 @@ func (v *verifier) verifyBulkBatches(st *logstate.State) {
 		found = append(found, finding.Finding{
 			Code: finding.PartitionOffline, Verdict: finding.Corrupt, File: name, Offset: b.Pos, Length: int64(b.Size),
 			Topic: st.Topic, Partition: &st.Partition,
-			FirstOffset: &b.first, LastOffset: &b.last, Next: "chronik doctor " + quote(t.Root),
+			FirstOffset: &b.first, LastOffset: &b.last, Next: t.DoctorCommand(),
 			Evidence: fmt.Sprintf(
 				"the batch at offset %d is stored only in this file, and %s; startup takes the partition offline",
 				b.first, why),

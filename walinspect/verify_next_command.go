@@ -1,8 +1,10 @@
 package walinspect
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -16,48 +18,93 @@ import (
 // setNextCommand sets the command that the operator should run next for a finding, unless the finding already has one.
 // The command either shows what is lost or repairs the damage.
 func (t *Target) setNextCommand(f *finding.Finding) {
-	if f.Next == "" {
+	if f.Next.IsZero() {
 		f.Next, f.Remedy = t.nextCommand(f)
 	}
 }
 
-func (t *Target) nextCommand(f *finding.Finding) (command string, remedy finding.Remedy) {
+func (t *Target) nextCommand(f *finding.Finding) (command advice.Step, remedy finding.Remedy) {
 	path := t.abs(f.File)
 	inDataDir := t.Root != "" && !t.Kafka
 	switch f.Verdict {
 	case finding.UnknownVersion:
-		return "chronik version", finding.Examine
+		return advice.Command("version"), finding.Examine
 	case finding.NoAccess:
-		return "sudo chronik wal verify " + quote(t.Path), finding.Examine
+		return t.verifyCommand().Sudo(), finding.Examine
 	case finding.IOError:
-		return "chronik wal verify " + quote(t.Path), finding.Examine // to be run when the device is readable again
+		return t.verifyCommand(), finding.Examine // to be run when the device is readable again
 	}
 	if a, ok := t.kafkaAdvice(f); ok {
 		return a.command, a.remedy
 	}
 	if inDataDir && corruptWith(finding.LogMissing, finding.FileMissing, finding.PartitionMissing)(f) {
-		if command := t.renameCommand(path); command != "" {
+		if command := t.renameCommand(path); !command.IsZero() {
 			return command, finding.Rename
 		}
 	}
 	if topic, number, ok := canReindex(f); inDataDir && ok {
-		return fmt.Sprintf("chronik log reindex %s --partition %s", quote(t.Root),
-			quote(logstate.DirName(topic, number))), finding.Rebuild
+		return t.reindexCommand().Flag("--partition", logstate.DirName(topic, number)), finding.Rebuild
 	}
 	switch {
 	case inDataDir && f.Code == finding.LogMissing: // there is nothing to dump
-		return "chronik repair plan " + quote(t.Root), finding.Examine
+		return t.repairCommand(), finding.Examine
 	case f.Verdict == finding.Corrupt || f.Verdict == finding.Ambiguous:
-		return "chronik wal dump --damaged " + quote(t.dumpablePath(path)), finding.Examine
+		return t.dumpFileCommand(t.dumpablePath(path)), finding.Examine
 	case inDataDir:
 		// Startup truncates or repairs the damage, after saving a copy of the bytes.
 		return t.serveCommand(), finding.Restart
 	}
-	return "chronik wal scan " + quote(t.Path), finding.Examine
+	return t.ScanCommand(), finding.Examine
 }
 
 // serveCommand returns the command that starts a node on the target's data directory.
-func (t *Target) serveCommand() string { return t.membership().ServeCommand() }
+func (t *Target) serveCommand() advice.Step { return t.membership().ServeCommand() }
+
+// reading adds a path to a step that reads it, and the flags with which the target was opened.
+func (t *Target) reading(step advice.Step, path string) advice.Step {
+	if t.format != Auto {
+		step = step.Flag("--format", t.format)
+	}
+	return step.OptionalFlag("--live", t.live).Arg(path)
+}
+
+func (t *Target) verifyCommand() advice.Step { return t.reading(advice.Command("wal verify"), t.Path) }
+
+// DoctorCommand returns the command that diagnoses the directory which contains the target.
+func (t *Target) DoctorCommand() advice.Step {
+	step := advice.Command("doctor")
+	if t.settings != nil {
+		step = step.Flag("--config", t.settings.Files)
+	}
+	return t.reading(step, cmp.Or(t.Root, t.Path))
+}
+
+// ScanCommand returns the command that lists the files of the target.
+func (t *Target) ScanCommand() advice.Step { return t.reading(advice.Command("wal scan"), t.Path) }
+
+// dumpFileCommand returns the command that prints the damaged items at a path.
+func (t *Target) dumpFileCommand(path string) advice.Step {
+	return t.reading(advice.Command("wal dump").Switch("--damaged"), path)
+}
+
+func (t *Target) repairCommand() advice.Step { return advice.Command("repair plan", t.Root) }
+
+func (t *Target) reindexCommand() advice.Step { return advice.Command("log reindex", t.Root) }
+
+// removeRecordsCommand returns the command that plans the removal of a range of offsets.
+func (t *Target) removeRecordsCommand(partition string, first, last int64) advice.Step {
+	offsets := fmt.Sprintf("%d-%d", first, last)
+	return advice.Command("wal truncate", t.Root).Flag("--partition", partition).Flag("--offset", offsets)
+}
+
+// moveCommand returns the command that renames a file, unless the new name exists.
+func moveCommand(from, to string) advice.Step { return advice.Program("mv").Switch("-n").Arg(from, to) }
+
+// listCommand returns the command that shows the permissions of a file, or the target of a link.
+func listCommand(flags, path string) advice.Step { return advice.Program("ls").Switch(flags).Arg(path) }
+
+// isSameStep reports whether two steps have the same command, arguments and reason.
+func isSameStep(a, b advice.Step) bool { return reflect.DeepEqual(a, b) }
 
 // abs returns the full path of a file named in a finding. It is the inverse of rel.
 func (t *Target) abs(file string) string {
@@ -95,6 +142,3 @@ func (t *Target) dumpablePath(path string) string {
 	}
 	return t.Path
 }
-
-// quote makes a path safe to paste into a shell.
-func quote(path string) string { return advice.Quote(path) }

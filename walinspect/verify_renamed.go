@@ -8,44 +8,45 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // renameCommand looks for a missing .log file or partition directory under another name, and returns the command that
-// restores the name. It returns "" if it finds none.
-func (t *Target) renameCommand(missing string) string {
+// restores the name. It returns no step if it finds none.
+func (t *Target) renameCommand(missing string) advice.Step {
 	parent, name := filepath.Dir(missing), filepath.Base(missing)
 	if !strings.HasSuffix(name, ".log") {
 		return t.renamePartitionCommand(missing)
 	}
 	entries, err := t.fs.ReadDir(parent)
 	if err != nil {
-		return ""
+		return advice.Step{}
 	}
 	for _, e := range entries {
 		switch path := filepath.Join(parent, e.Name()); {
 		case e.IsDir() || e.Size() == 0 || e.Name() == name || !strings.HasPrefix(e.Name(), name):
 		case e.Name() == name+".gz":
-			return "gunzip " + quote(path)
+			return advice.Program("gunzip", path)
 		default:
-			return "mv -n " + quote(path) + " " + quote(missing)
+			return moveCommand(path, missing)
 		}
 	}
-	return ""
+	return advice.Step{}
 }
 
 // renamePartitionCommand looks for a missing partition directory by its topic ID, in topics/ and in the quarantine
 // directory to which startup moves unknown directories.
-func (t *Target) renamePartitionCommand(missing string) string {
+func (t *Target) renamePartitionCommand(missing string) advice.Step {
 	ck, name := t.loadCheckpoint(), filepath.Base(missing)
 	if ck == nil {
-		return ""
+		return advice.Step{}
 	}
 	checkpointIndex := func(dir string) int {
 		return slices.IndexFunc(ck.Partitions, func(s logstate.State) bool { return s.Dir == dir })
 	}
 	i := checkpointIndex(name)
 	if i < 0 {
-		return ""
+		return advice.Step{}
 	}
 	partitionSuffix := name[strings.LastIndexByte(name, '-'):]
 	for _, place := range []string{datadir.TopicsDir, datadir.QuarantineDir} {
@@ -60,9 +61,9 @@ func (t *Target) renamePartitionCommand(missing string) string {
 				continue
 			}
 			if id, err := logdir.ReadTopicID(t.fs, path); err == nil && id == ck.Partitions[i].ID {
-				return "mv -n " + quote(path) + " " + quote(missing)
+				return moveCommand(path, missing)
 			}
 		}
 	}
-	return ""
+	return advice.Step{}
 }

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/raftdump"
 )
 
@@ -33,7 +34,7 @@ func (v *verifier) verifyIdentity() {
 		v.report(finding.Finding{
 			Code: lostCode(err, finding.IdentityLost), Verdict: finding.Corrupt, File: t.rel(base), Record: "identity",
 			Reason:   finding.IdentityLost.String(),
-			Evidence: err.Error(), Next: "chronik wal scan " + quote(t.Root),
+			Evidence: err.Error(), Next: t.reading(advice.Command("wal scan"), t.Root),
 		})
 	default:
 		if v.neverBootstrapped = info.Bootstrapping && !t.live; v.neverBootstrapped {
@@ -53,7 +54,7 @@ func (v *verifier) verifyIdentity() {
 	}
 	if name := datadir.FindDanglingLink(t.fs, t.Root); name != "" {
 		v.report(finding.Finding{Code: finding.DanglingLink, Verdict: finding.Corrupt, File: name, Record: "link",
-			Evidence: "it is a dangling symbolic link", Next: "ls -l " + quote(filepath.Join(t.Root, name))})
+			Evidence: "it is a dangling symbolic link", Next: listCommand("-l", filepath.Join(t.Root, name))})
 	}
 	v.reportInterruptedRepairs()
 	v.verifyIncidentLog()
@@ -90,7 +91,7 @@ func (v *verifier) reportInterruptedRepairs() {
 				Evidence: fmt.Sprintf(
 					"the repair is in state %s: the directory is only partly changed, and no node can start on it; "+
 						"the overwritten data is backed up, and chronik repair undo restores it", r.State),
-				Next: r.NextCommand(quote(t.Root)),
+				Next: r.NextCommand(t.Root),
 			})
 		}
 	}
@@ -192,7 +193,8 @@ func (v *verifier) verifyRecovery() error {
 		if report.IsRecoverable() && f.Verdict == finding.Corrupt {
 			f.Lost, f.Incomplete = nil, false
 			f.Evidence += "; the partition logs hold all of this data, and the next startup recovers from them"
-			f.Next, f.Remedy = t.serveCommand(), finding.Restart
+			f.Next = t.serveCommand()
+			f.Remedy = finding.Restart
 		}
 		found = append(found, f)
 	}
@@ -299,7 +301,9 @@ func (t *Target) startupErrorFinding(err error) finding.Finding {
 	case errors.Is(err, recovery.ErrUnreadable), errors.Is(err, fs.ErrPermission):
 		f.Code, f.Verdict, f.Reason = finding.ReadErrorCode(err), finding.IOError, ""
 	case errors.Is(err, recovery.ErrOlderWAL):
-		f.Code, f.Verdict, f.Next = finding.TailTruncated, finding.Ambiguous, "chronik repair plan "+quote(t.Root)
+		f.Code = finding.TailTruncated
+		f.Verdict = finding.Ambiguous
+		f.Next = t.repairCommand()
 	case errors.Is(err, recovery.ErrNoWAL):
 		f.Code, f.Reason = finding.WALMissing, ""
 	case errors.Is(err, recovery.ErrNoCheckpoint):
@@ -328,8 +332,8 @@ func (t *Target) findingsFromRecovery(p *recovery.PartitionReport) []finding.Fin
 		f.Verdict = finding.Ambiguous
 		// Nothing is damaged, so show the records that startup would truncate.
 		if p.Code == finding.TailTruncated {
-			f.Next = fmt.Sprintf("chronik wal dump --topic %s --partition %d --offset %d- %s", quote(p.Topic),
-				p.Partition, p.End, quote(t.Root))
+			dump := advice.Command("wal dump").Flag("--topic", p.Topic).Flag("--partition", p.Partition)
+			f.Next = t.reading(dump.Flag("--offset", fmt.Sprintf("%d-", p.End)), t.Root)
 		}
 	default:
 		return nil
@@ -338,6 +342,7 @@ func (t *Target) findingsFromRecovery(p *recovery.PartitionReport) []finding.Fin
 }
 
 // dumpDamagedCommand returns the command that shows the damaged parts of a partition.
-func (t *Target) dumpDamagedCommand(topic string, number int32) string {
-	return fmt.Sprintf("chronik wal dump --damaged --topic %s --partition %d %s", quote(topic), number, quote(t.Root))
+func (t *Target) dumpDamagedCommand(topic string, number int32) advice.Step {
+	dump := advice.Command("wal dump").Switch("--damaged").Flag("--topic", topic).Flag("--partition", number)
+	return t.reading(dump, t.Root)
 }

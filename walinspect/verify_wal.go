@@ -60,7 +60,8 @@ func (t *Target) findingFromWAL(damage *inspector.Damage) finding.Finding {
 		f.Code = finding.Denied
 	}
 	if damage.FoundAt != "" {
-		f.Next, f.Remedy = "mv -n "+quote(damage.FoundAt)+" "+quote(damage.File), finding.Rename
+		f.Next = moveCommand(damage.FoundAt, damage.File)
+		f.Remedy = finding.Rename
 	}
 	return f
 }

@@ -98,6 +98,7 @@ type Target struct {
 	live    bool
 	segment string // for a LogFile, its path with the regular segment name
 
+	format   Format   // as the caller has specified it
 	onHostFS bool     // the files are on the real file system
 	only     string   // Options.Only, relative to Root
 	dirID    [16]byte // the data directory's ID; zero if unknown
@@ -120,9 +121,10 @@ func Open(o Options) (*Target, error) {
 	t := &Target{
 		Path: o.Path, fs: newReadOnly(o.FS, o.Progress), live: o.Live, config: o.Config, onHostFS: o.FS == vfs.OS,
 		names: map[[16]byte]string{}, dirNames: map[[16]byte]string{},
-		frames: map[ident.TopicPartition]struct{}{},
+		frames: map[ident.TopicPartition]struct{}{}, format: o.Format,
 	}
-	t.disk, t.settings = vfs.ReadOnly(o.FS, nil), o.Settings
+	t.disk = vfs.ReadOnly(o.FS, nil)
+	t.settings = o.Settings
 	if o.Settings != nil {
 		t.config = o.Settings.Config
 	}

@@ -72,16 +72,13 @@ func (n *NodeFiles) usesDataDir(dataDir string) bool {
 }
 
 // ServeCommand returns the command that starts a node with these files on dataDir.
-func (n *NodeFiles) ServeCommand(dataDir string) string {
+func (n *NodeFiles) ServeCommand(dataDir string) advice.Step {
 	if slices.Equal(n.Files, packagedFiles) && n.usesDataDir(dataDir) {
-		return "systemctl start chronik"
+		return advice.Program("systemctl start", "chronik")
 	}
-	command := "chronik serve"
-	for _, file := range n.Files {
-		command += " --config " + advice.Quote(file)
-	}
+	command := advice.Command("serve").Flag("--config", n.Files)
 	if !n.usesDataDir(dataDir) {
-		command += " --data-dir " + advice.Quote(dataDir)
+		command = command.Flag("--data-dir", dataDir)
 	}
 	return command
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/salvage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -100,7 +101,7 @@ func (p *logPlan) describeDifferences() (notes []string) {
 		_, different := used.compareContents(p.replicas)
 		for _, r := range different {
 			notes = append(notes, fmt.Sprintf("the replicas differ: %s has other batches than %s, which is imported; "+
-				"compare them with chronik log diff", r.path, used.path))
+				"compare them with %s", r.path, used.path, advice.Command("log diff", r.path, used.path)))
 		}
 	}
 	return notes

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
@@ -50,8 +51,8 @@ func (r *Recovery) Check(fsys vfs.FS, dir string) (*CheckResult, error) {
 	// different plan.
 	if past := image.Recovery; past == nil || past.Epoch < r.Epoch ||
 		(past.Epoch == r.Epoch && ident.Hex(past.ID) != r.ID) {
-		addProblem("it is in recovery epoch %d, and this recovery, which begins epoch %d, has not been applied: "+
-			"chronik recover apply %s PLAN", v.Epoch, r.Epoch, dir)
+		addProblem("it is in recovery epoch %d, and this recovery, which begins epoch %d, has not been applied: %s",
+			v.Epoch, r.Epoch, advice.Command("recover apply", dir, "PLAN"))
 		return v, nil
 	}
 	for _, m := range r.LostMembers {

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/recovery"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -72,7 +73,7 @@ func readRaftState(fsys vfs.FS, dir *raftdump.Dir, dirID [16]byte) (g *RaftState
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 	if r.MetadataLost || len(r.Missing)+r.UnknownPartitions > 0 {
-		return nil, "entries of its Raft log are missing; see chronik raft verify", nil
+		return nil, "entries of its Raft log are missing; see " + advice.Command("raft verify", dir.Root).Line(), nil
 	}
 	data, err := r.State.Snapshot()
 	if err != nil {
@@ -124,7 +125,7 @@ func (s *Survivor) collectPartitions(fsys vfs.FS, dir string, dirID [16]byte) er
 		},
 	})
 	if err != nil {
-		return fmt.Errorf("%w; repair the directory first: chronik doctor %s", err, filepath.Clean(dir))
+		return fmt.Errorf("%w; repair the directory first: %s", err, advice.Command("doctor", filepath.Clean(dir)))
 	}
 	if report.Failure != "" {
 		return fmt.Errorf("the node cannot start on this directory: %s", report.Failure)

@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -90,9 +91,10 @@ func (d *decision) chooseLeader(outcome *PartitionOutcome, p *metadata.Partition
 	if outcome.Unclean = leader < 0; outcome.Unclean {
 		if leader, c = candidates(p.Replicas); leader < 0 {
 			outcome.Unclean, outcome.Lost = false, Unknown
+			name := fmt.Sprintf("%s-%d", outcome.Topic, outcome.Partition)
 			outcome.Note = fmt.Sprintf(
 				"only the lost nodes %v had replicas: it has no leader until they are replaced and it is restarted "+
-					"empty with chronik partition elect %s-%d --unclean", p.Replicas, outcome.Topic, outcome.Partition)
+					"empty with %s", p.Replicas, advice.Command("partition elect", name).Switch("--unclean"))
 			return
 		}
 		outcome.Lost = Unknown

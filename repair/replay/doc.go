@@ -18,6 +18,8 @@ package replay
 import (
 	"errors"
 	"fmt"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Errors that callers can test for. They are returned wrapped with the location and the next step.
@@ -54,8 +56,8 @@ func (e *DamageError) Error() string {
 		first += fmt.Sprintf(" and %d more", count-1)
 	}
 	return fmt.Sprintf(
-		"%s is damaged: %s; inspect it with 'chronik wal verify %s', or skip the lost records with --skip-damaged",
-		e.Dir, first, e.Dir)
+		"%s is damaged: %s; inspect it with %s, or skip the lost records with --skip-damaged",
+		e.Dir, first, advice.Command("wal verify", e.Dir).Quoted())
 }
 
 // Loss is a range of offsets that cannot be read from the source.

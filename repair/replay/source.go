@@ -23,6 +23,7 @@ import (
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
@@ -150,7 +151,8 @@ func (s *source) collectLosses() {
 		if p.Status == recovery.Ambiguous {
 			l.Verdict = string(finding.Ambiguous)
 		} else {
-			l.Detail += "; the partition is offline: chronik repair plan shows which records it can keep"
+			l.Detail += fmt.Sprintf("; the partition is offline: %s shows which records it can keep",
+				advice.Command("repair plan", s.dir))
 		}
 		s.lost = append(s.lost, l)
 	}

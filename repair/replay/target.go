@@ -133,8 +133,9 @@ func (t *target) checkTopics(ctx context.Context, specs []*topicSpec, create boo
 		case int32(len(d.Partitions)) <= w.highest:
 			// Only partitions that have records need to exist in the target.
 			return nil, fmt.Errorf("%w: topic %s of the target has %s, but the source needs %d; add partitions "+
-				"(chronik topic alter, kafka-topics.sh --alter), or replay into a new topic with --topic %s=NAME "+
-				"--create", ErrRefused, w.target, humanize.Count(len(d.Partitions), "partition"),
+				"(chronik topic add-partitions, kafka-topics.sh --alter), or replay into a new topic with "+
+				"--topic %s=NAME --create",
+				ErrRefused, w.target, humanize.Count(len(d.Partitions), "partition"),
 				w.highest+1, w.topic)
 		}
 	}

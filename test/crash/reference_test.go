@@ -175,7 +175,7 @@ func findingAt(found []finding.Finding, name string, at int64) *finding.Finding 
 	for i := range found {
 		f := &found[i]
 		if f.File == rel && (at < 0 || (f.Offset <= at && at < f.Offset+f.Length)) && f.Record != "" &&
-			f.Reason != "" && f.Evidence != "" && f.Next != "" {
+			f.Reason != "" && f.Evidence != "" && !f.Next.IsZero() {
 			return f
 		}
 	}

@@ -183,15 +183,16 @@ func (d *Dir) createIdentity(o Options) error {
 		case isDataName(e.Name()):
 			// The existing files record the old directory ID, so a new identity would make all of them foreign.
 			return fmt.Errorf("open data directory %s: it %w (it contains %s); restore identity.0 or identity.1 from "+
-				"a backup, or rebuild them: chronik repair plan %s",
-				d.path, ErrNoIdentity, e.Name(), advice.Quote(d.path))
+				"a backup, or rebuild them: %s",
+				d.path, ErrNoIdentity, advice.Escape(e.Name()), advice.Command("repair plan", d.path))
 		case !isIgnorableName(e.Name()):
 			next := "choose an empty directory"
 			if slices.ContainsFunc(entries, func(e fs.FileInfo) bool { return e.Name() == "meta.properties" }) {
 				next = "it is an Apache Kafka log directory: choose an empty directory, or stop Kafka and import " +
 					"the directories of all its brokers with 'chronik wal replay DIR... --to-dir OUT'"
 			}
-			return fmt.Errorf("open data directory %s: it %w (it contains %s); %s", d.path, ErrForeign, e.Name(), next)
+			return fmt.Errorf("open data directory %s: it %w (it contains %s); %s", d.path, ErrForeign,
+				advice.Escape(e.Name()), next)
 		}
 	}
 	id, err := newIdentity(o)
@@ -255,7 +256,7 @@ func loadIdentity(fsys vfs.FS, path string) (*statefile.File, error) {
 	// Only corruption is reported as a lost identity. After an I/O error, the copies may still be intact.
 	if errors.As(err, &bad) && bad.Unwrap() == nil {
 		return nil, fmt.Errorf("open data directory %s: it %w; restore identity.0 or identity.1 from a backup, or "+
-			"rebuild them: chronik repair plan %s: %w", path, ErrNoIdentity, advice.Quote(path), err)
+			"rebuild them: %s: %w", path, ErrNoIdentity, advice.Command("repair plan", path), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)

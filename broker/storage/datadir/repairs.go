@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -63,16 +64,15 @@ type Repair struct {
 	Problem string      `json:"problem,omitempty"`
 }
 
-// NextCommand returns the command that completes an interrupted repair, or "" if none is needed. dir is the data
-// directory.
-func (r *Repair) NextCommand(dir string) string {
+// NextCommand returns the command that completes an interrupted repair of a directory, or no step if none is needed.
+func (r *Repair) NextCommand(dir string) advice.Step {
 	switch {
 	case r.State == RepairUndoing:
-		return "chronik repair undo " + dir + " " + r.ID
+		return advice.Command("repair undo", dir, r.ID)
 	case r.State.InProgress():
-		return "chronik repair apply " + dir + " " + r.ID
+		return advice.Command("repair apply", dir, r.ID)
 	}
-	return ""
+	return advice.Step{}
 }
 
 // Repairs lists the repairs of a data directory, ordered by their IDs, which begin with a timestamp. It changes
@@ -141,9 +141,9 @@ func CheckInterruptedRepair(fsys vfs.FS, dir string) error {
 	}
 	for i := range repairs {
 		if r := &repairs[i]; r.State.InProgress() {
-			return fmt.Errorf("data directory %s: %w: %s (%s) is %s; finish it with %s, or undo it with chronik "+
-				"repair undo %s %s",
-				dir, ErrRepairInterrupted, r.ID, r.Verb, r.State, r.NextCommand(dir), dir, r.ID)
+			return fmt.Errorf("data directory %s: %w: %s (%s) is %s; finish it with %s, or undo it with %s",
+				dir, ErrRepairInterrupted, advice.Escape(r.ID), r.Verb, r.State, r.NextCommand(dir),
+				advice.Command("repair undo", dir, r.ID))
 		}
 	}
 	return nil

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Finding describes one instance of damage, or one notice.
@@ -39,10 +41,10 @@ type Finding struct {
 	LossSummary string `json:"-"`                    // describes a loss that does not consist of frames
 	Bitflip     *Bit   `json:"bitflip,omitempty"`    // the bit flip that explains the damage, if searched for
 
-	Evidence     string `json:"evidence"` // one sentence that justifies the verdict
-	EvidenceFile string `json:"-"`        // the file in evidence/ that holds a copy of the bytes
-	Next         string `json:"next"`     // the command to run next
-	Remedy       Remedy `json:"-"`        // what that command does
+	Evidence     string      `json:"evidence"` // one sentence that justifies the verdict
+	EvidenceFile string      `json:"-"`        // the file in evidence/ that holds a copy of the bytes
+	Next         advice.Step `json:"next"`     // the command to run next
+	Remedy       Remedy      `json:"-"`        // what that command does
 }
 
 // Bit is a single flipped bit that explains damage.

@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -98,8 +99,8 @@ func (r *recoverer) rejectUnknownPartitions(topicName func(id [16]byte) (string,
 			if kind, _, ok := segment.ParseName(info.Name()); ok && kind == segment.Log && info.Size() > 0 {
 				return fmt.Errorf("recover %s: %w: neither the checkpoint nor the WAL knows %s, which has records "+
 					"and is in the metadata: %s was restored from an older backup; "+
-					"restore the newest one, or run chronik repair plan %s",
-					r.dir, ErrOlderWAL, d.Name, r.walDir(), r.dir)
+					"restore the newest one, or run %s",
+					r.dir, ErrOlderWAL, d.Name, r.walDir(), r.repairCommand())
 			}
 		}
 	}
@@ -217,7 +218,7 @@ func (r *recoverer) quarantine(rel, why string) error {
 		m.To = to
 		if _, err := r.recordIncident(datadir.Incident{
 			Class: datadir.Quarantined, File: rel, Message: fmt.Sprintf("%s moved to %s: %s", rel, to, why),
-			Next: "ls -l " + filepath.Join(r.dir, to),
+			Next: advice.Program("ls").Switch("-l").Arg(filepath.Join(r.dir, to)).Line(),
 		}); err != nil {
 			return err
 		}

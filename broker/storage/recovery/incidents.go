@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/rebuild"
+	"chronik.dev/chronik/internal/advice"
 )
 
 var incidentClasses = map[finding.Verdict]datadir.Class{
@@ -47,7 +48,7 @@ func (r *recoverer) saveEvidence() (truncationIncident string, err error) {
 		f.Incident, err = r.recordIncident(datadir.Incident{
 			Class: class, File: rel, Offset: f.Offset, Length: f.Length, FirstLSN: f.FirstLSN, LastLSN: f.LastLSN,
 			Reason: f.Reason, Evidence: f.EvidenceFile, Message: fmt.Sprintf("%s: %s", f.Record, f.Evidence),
-			Next: r.doctorCommand(),
+			Next: r.doctorCommand().Line(),
 		})
 		if err != nil {
 			return "", err
@@ -86,12 +87,14 @@ func (r *recoverer) reportPartition(p *partitionRecovery) (PartitionReport, erro
 			out.Findings = append(out.Findings, FileFinding{f})
 		}
 	}
-	setStatus := func(s Status, class datadir.Class, why, next string) (err error) {
-		out.Status, out.Reason, out.Next = s, why, next
+	setStatus := func(s Status, class datadir.Class, why string, next advice.Step) (err error) {
+		out.Status = s
+		out.Reason = why
+		out.Next = next.Line()
 		out.Incident, err = r.recordIncident(datadir.Incident{
 			Class: class, Topic: out.Topic, TopicID: out.TopicID, Partition: p.Partition, FirstOffset: p.State.End,
 			Evidence: out.ParkedFile,
-			Message:  fmt.Sprintf("partition %s %s: %s", out.Name(), s, why), Next: next,
+			Message:  fmt.Sprintf("partition %s %s: %s", out.Name(), s, why), Next: out.Next,
 		})
 		return err
 	}
@@ -154,7 +157,7 @@ func (r *recoverer) reportRepairs(out *PartitionReport, truncationClass datadir.
 			Class: datadir.Repaired, File: r.relativePath(f.File), Offset: f.Offset, Length: f.Length, Topic: out.Topic,
 			TopicID:   out.TopicID,
 			Partition: out.Partition, FirstOffset: first, LastOffset: last, Reason: f.Reason, Evidence: f.EvidenceFile,
-			Message: fmt.Sprintf("partition %s: %s", out.Name(), f.Evidence), Next: r.doctorCommand(),
+			Message: fmt.Sprintf("partition %s: %s", out.Name(), f.Evidence), Next: r.doctorCommand().Line(),
 		}
 		switch f.Code {
 		case finding.RecordsRestored:

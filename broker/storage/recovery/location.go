@@ -26,12 +26,15 @@ func (l *location) walDir() string    { return filepath.Join(l.dir, datadir.WALD
 func (l *location) topicsDir() string { return filepath.Join(l.dir, datadir.TopicsDir) }
 
 // verifyCommand returns the command to run after recovery has failed.
-func (l *location) verifyCommand() string { return "chronik wal verify " + advice.Quote(l.dir) }
+func (l *location) verifyCommand() advice.Step { return advice.Command("wal verify", l.dir) }
+
+// repairCommand returns the command that plans a repair of the directory.
+func (l *location) repairCommand() advice.Step { return advice.Command("repair plan", l.dir) }
 
 // doctorCommand returns the next step for a reader of the report or the incident log. It works whether or not the node
 // is running.
-func (l *location) doctorCommand() string {
-	return "chronik doctor --live " + advice.Quote(l.dir)
+func (l *location) doctorCommand() advice.Step {
+	return advice.Command("doctor").Switch("--live").Arg(l.dir)
 }
 
 // relativePath returns a path relative to the data directory, for reports.

@@ -52,8 +52,8 @@ func (r *recoverer) prepare() error {
 	// Nothing is known about the content of a missing newest segment, so only a repair may continue without it.
 	if file := r.WAL.MissingTailFile(); file != "" && r.opts.Policy != AcceptLoss {
 		return fmt.Errorf(
-			"recover %s: %w: its newest segment, %s, does not exist; restore it, or run chronik repair plan %s",
-			r.dir, ErrNoWAL, file, r.dir)
+			"recover %s: %w: its newest segment, %s, does not exist; restore it, or run %s",
+			r.dir, ErrNoWAL, file, r.repairCommand())
 	}
 	if err := r.rejectUnknownPartitions(r.opts.Topic); err != nil {
 		return err

@@ -13,7 +13,6 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -72,8 +71,8 @@ func (s *Survey) loadCheckpoint(policy Policy) error {
 	if exists, err := vfs.Exists(s.fs, s.walDir()); err != nil {
 		return fmt.Errorf("recover %s: %w", s.dir, err)
 	} else if !exists {
-		return fmt.Errorf("recover %s: %w: %s does not exist; restore it, or run chronik repair plan %s", s.dir,
-			ErrNoWAL, s.walDir(), advice.Quote(s.dir))
+		return fmt.Errorf("recover %s: %w: %s does not exist; restore it, or run %s", s.dir,
+			ErrNoWAL, s.walDir(), s.repairCommand())
 	}
 	checkpoint, file, err := logstate.LoadCheckpoint(s.fs, s.dir, s.dirID)
 	var version *statefile.VersionError
@@ -90,7 +89,8 @@ func (s *Survey) loadCheckpoint(policy Policy) error {
 	case err != nil:
 		return fmt.Errorf("recover %s: %w: %w; run %s", s.dir, ErrNoCheckpoint, err, s.verifyCommand())
 	}
-	s.Checkpoint, s.File = checkpoint, file
+	s.Checkpoint = checkpoint
+	s.File = file
 	return nil
 }
 
@@ -121,8 +121,8 @@ func (s *Survey) traceWAL(policy Policy) error {
 		}
 		return fmt.Errorf("recover %s: %w: it ends at LSN %d, but the WAL was recycled up to LSN %d for a later "+
 			"checkpoint: both copies were "+
-			"restored from an older backup; restore the newest ones, or run chronik repair plan %s", s.dir,
-			ErrOldCheckpoint, s.Checkpoint.LSN, inv.Freed, s.dir)
+			"restored from an older backup; restore the newest ones, or run %s", s.dir,
+			ErrOldCheckpoint, s.Checkpoint.LSN, inv.Freed, s.repairCommand())
 	}
 	s.WAL = inv
 	for i := range inv.Findings {

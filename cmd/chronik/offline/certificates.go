@@ -33,12 +33,12 @@ func checkCertificates(w io.Writer, file string) error {
 	report := func(listener string, e admin.CertificateSource, err error) {
 		if err != nil {
 			unusable++
-			fmt.Fprintf(w, "certificates: listener %s has no usable certificate: %v\n", listener, err)
+			printf(w, "certificates: listener %s has no usable certificate: %v\n", listener, err)
 			return
 		}
 		c := admin.CertificateOf(listener, e)
 		if r, due := c.ExpiryWarning(time.Now()); due {
-			fmt.Fprintf(w, "certificates: %s\n", r.Text)
+			printf(w, "certificates: %s\n", r.Text)
 		}
 	}
 	silent := slog.New(slog.DiscardHandler)

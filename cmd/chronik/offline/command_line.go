@@ -1,7 +1,6 @@
 package offline
 
 import (
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -84,9 +83,8 @@ func dryRunFlag(cmd *cobra.Command, dryRun *bool) {
 	}
 }
 
-// flagsGiven returns the flags that were set, as --name=value, except for the named ones.
-func flagsGiven(cmd *cobra.Command, except ...string) []string {
-	var out []string
+// visitFlags calls visit for each value of the flags that were set, except for the named flags.
+func visitFlags(cmd *cobra.Command, except []string, visit func(f *pflag.Flag, value string)) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if slices.Contains(except, f.Name) {
 			return
@@ -95,11 +93,10 @@ func flagsGiven(cmd *cobra.Command, except ...string) []string {
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			values = list.GetSlice()
 		}
-		for _, v := range values {
-			out = append(out, "--"+f.Name+"="+v)
+		for _, value := range values {
+			visit(f, value)
 		}
 	})
-	return out
 }
 
 // verbOf returns the name of a command without that of the program, such as "wal truncate".
@@ -107,17 +104,21 @@ func verbOf(cmd *cobra.Command) string {
 	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
 }
 
-// withoutDryRun returns the command as it was invoked, but without --dry-run.
-func withoutDryRun(cmd *cobra.Command) string {
-	line := cmd.CommandPath()
-	for _, arg := range slices.Concat(cmd.Flags().Args(), flagsGiven(cmd, "dir", "dry-run", "output")) {
-		line += " " + advice.Quote(arg)
-	}
-	return line
+// invocation returns the command as it was invoked, without --dry-run, -o and the named flags.
+func invocation(cmd *cobra.Command, except ...string) advice.Step {
+	step := advice.Command(verbOf(cmd), cmd.Flags().Args())
+	visitFlags(cmd, append([]string{"dir", "dry-run", "output"}, except...), func(f *pflag.Flag, value string) {
+		switch {
+		case f.NoOptDefVal == "":
+			step = step.Flag("--"+f.Name, value)
+		case value == f.NoOptDefVal:
+			step = step.Switch("--" + f.Name)
+		}
+	})
+	return step
 }
 
 // writeUnchanged ends the output of a dry run with the command that makes the change.
-func writeUnchanged(w io.Writer, next string) error {
-	_, err := fmt.Fprintf(w, "Nothing was changed. To do it: %s\n", next)
-	return err
+func writeUnchanged(w io.Writer, next advice.Step) error {
+	return printLine(w, "Nothing was changed. To do it: %s", next)
 }

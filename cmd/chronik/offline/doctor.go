@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -156,7 +155,7 @@ func (o *doctorOptions) run(a *output.App, target *walinspect.Target, bar *outpu
 		return printErr
 	}
 	if what, next := vfs.FileSystemWarning(target.Path); what != "" {
-		fmt.Fprintf(a.Err, "note: %s; %s\n", what, next)
+		printf(a.Err, "note: %s; %s\n", what, next)
 	}
 	if err != nil {
 		return nodeStartedError(target.Path, "", err)
@@ -165,25 +164,25 @@ func (o *doctorOptions) run(a *output.App, target *walinspect.Target, bar *outpu
 		if err := checkCertificates(a.Err, o.config); err != nil && verdictCode(d.Verdict) == output.ExitClean {
 			return err
 		} else if err != nil {
-			fmt.Fprintf(a.Err, "certificates: %v\n", err)
+			printf(a.Err, "certificates: %v\n", err)
 		}
 	}
 	return verdictError(d.Verdict)
 }
 
 func diagnosisText(d walinspect.Diagnosis, w io.Writer) error {
-	fmt.Fprintf(w, "%s: %s\n", d.Target, d.Diagnosis)
+	printf(w, "%s: %s\n", d.Target, d.Diagnosis)
 	for i, p := range d.Problems {
-		fmt.Fprintf(w, "\n%d. %s (%s, %s)\n   %s\n", i+1, p.Code, output.Colorize(w, string(p.Verdict)),
+		printf(w, "\n%d. %s (%s, %s)\n   %s\n", i+1, p.Code, colored(p.Verdict),
 			output.Pluralize(p.Findings, "finding"), p.Diagnosis)
 		for _, e := range p.Evidence {
-			fmt.Fprintf(w, "   evidence: %s\n", e)
+			printf(w, "   evidence: %s\n", e)
 		}
 		if n := p.Findings - len(p.Evidence); n > 0 {
-			fmt.Fprintf(w, "             and %d more; 'chronik wal verify' lists them all\n", n)
+			printf(w, "             and %d more; 'chronik wal verify' lists them all\n", n)
 		}
 		for _, l := range p.Lost {
-			fmt.Fprintf(w, "   lost:     %s\n", l)
+			printf(w, "   lost:     %s\n", l)
 		}
 	}
 	if len(d.Problems) > 0 {
@@ -193,11 +192,10 @@ func diagnosisText(d walinspect.Diagnosis, w io.Writer) error {
 		fmt.Fprintln(w, "This cluster has written a continuous backup. Before you accept a loss, see what it can "+
 			"restore: 'chronik archive status URL', with the value of chronik.archive.url.")
 	}
-	if strings.Contains(d.Next, "--config "+raftdump.SettingsPlaceholder+" ") {
-		fmt.Fprintf(w,
+	if d.LacksSettings {
+		printf(w,
 			"This node is a member of a cluster and needs its usual settings: replace %s with its properties file.\n",
 			raftdump.SettingsPlaceholder)
 	}
-	_, err := fmt.Fprintf(w, "next: %s\n", d.Next)
-	return err
+	return printf(w, "next: %s\n", d.Next)
 }

@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/walinspect"
 )
@@ -65,7 +66,8 @@ func (o *logVerifyOptions) run(a *output.App, path string) error {
 	}
 	switch target.Kind {
 	case walinspect.WALDir, walinspect.WALFile, walinspect.RaftDir:
-		return usage.Errorf("%s is a %s, not a partition log; use chronik wal verify", path, target.Kind)
+		return usage.Errorf("%s is a %s, not a partition log; use %s", path, target.Kind,
+			advice.Command("wal verify").OptionalFlag("--live", o.live).Arg(path))
 	}
 	return printFindings(a, "log-verify", target, levelOf(false, o.deep), bar)
 }

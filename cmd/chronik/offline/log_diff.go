@@ -72,7 +72,7 @@ func (o *logDiffOptions) run(a *output.App, first, second string) error {
 	}
 	if sum.Partitions == 0 {
 		return output.Errorf(output.ExitNotFound,
-			"%s and %s have no matching partition in common; 'chronik log verify' lists the partitions of each", first,
+			"%s and %s have no matching partition in common; 'chronik wal scan' lists the partitions of each", first,
 			second)
 	}
 	if err := p.Close(sum); err != nil {
@@ -115,9 +115,8 @@ func (logDiffText) Item(w io.Writer, item any) error {
 	if d.AboveHighWatermark != "" {
 		above = ", above the high watermark of " + d.AboveHighWatermark
 	}
-	_, err := fmt.Fprintf(w, "%s-%d offsets %d-%d: %s, %d %s (%s)%s\n", d.Topic, d.Partition, d.First, d.Last, d.Kind,
+	return printf(w, "%s-%d offsets %d-%d: %s, %d %s (%s)%s\n", d.Topic, d.Partition, d.First, d.Last, d.Kind,
 		d.Records, records, strings.Join(writers, "; "), above)
-	return err
 }
 
 func (logDiffText) Summary(w io.Writer, summary any) error {
@@ -126,10 +125,10 @@ func (logDiffText) Summary(w io.Writer, summary any) error {
 		return fmt.Errorf("expected a summary, got %T", summary)
 	}
 	for _, name := range s.Missing {
-		fmt.Fprintf(w, "only in %s\n", name)
+		printf(w, "only in %s\n", name)
 	}
 	for _, name := range s.Damaged {
-		fmt.Fprintf(w, "damaged ranges in %s; see chronik log verify\n", name)
+		printf(w, "damaged ranges in %s; see chronik wal verify\n", name)
 	}
 	verdict := "no difference"
 	switch {
@@ -138,7 +137,6 @@ func (logDiffText) Summary(w io.Writer, summary any) error {
 	case s.Differences > 0:
 		verdict = fmt.Sprintf("differences: %d, all above a high watermark", s.Differences)
 	}
-	_, err := fmt.Fprintf(w, "a is %s, b is %s; partitions: %d, records in both: %d, %s\n", s.A, s.B, s.Partitions,
+	return printf(w, "a is %s, b is %s; partitions: %d, records in both: %d, %s\n", s.A, s.B, s.Partitions,
 		s.Same, verdict)
-	return err
 }

@@ -8,13 +8,9 @@
 package offline
 
 import (
-	"fmt"
-	"io"
-
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/advice"
 )
 
 // Commands returns the top-level commands that work on a data directory. `doctor` uses cluster when it has no path.
@@ -24,11 +20,4 @@ func Commands(a *output.App, cluster ClusterDoctor) []*cobra.Command {
 		acceptDirFlag(cmd)
 	}
 	return all
-}
-
-// printLine writes one line of text. File names and text from records may be among the arguments, so it escapes what is
-// not printable, including line breaks.
-func printLine(w io.Writer, format string, args ...any) error {
-	_, err := fmt.Fprintln(w, advice.Escape(fmt.Sprintf(format, args...)))
-	return err
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -32,6 +33,7 @@ type planOptions struct {
 	accepted   bool // --accept-loss was given
 	verb       string
 	args       []string
+	command    advice.Step // the invocation without the flags that apply or save the plan
 }
 
 // planCommand turns cmd into a command that changes a data directory. plan makes the changes on the draft's file
@@ -113,17 +115,12 @@ func (opts *planOptions) recordInvocation(cmd *cobra.Command, args []string) {
 	opts.accepted = cmd.Flags().Changed("accept-loss")
 	opts.verb = verbOf(cmd)
 	opts.dir = args[0]
-	opts.args = slices.Concat(args[1:],
-		flagsGiven(cmd, "dir", "repairs", "apply", "dry-run", "accept-loss", "plan-out", "output"))
-}
-
-// commandLine returns the command as it was invoked, without --apply.
-func (opts *planOptions) commandLine() string {
-	line := "chronik " + opts.verb + " " + repair.Location{Dir: opts.dir, Repairs: opts.repairs}.Flags()
-	for _, arg := range opts.args {
-		line += " " + advice.Quote(arg)
-	}
-	return line
+	opts.command = invocation(cmd, "apply", "accept-loss", "plan-out")
+	opts.args = slices.Clone(args[1:])
+	notInPlan := []string{"dir", "repairs", "apply", "dry-run", "accept-loss", "plan-out", "output"}
+	visitFlags(cmd, notInPlan, func(f *pflag.Flag, value string) {
+		opts.args = append(opts.args, "--"+f.Name+"="+value)
+	})
 }
 
 func (opts *planOptions) run(a *output.App, verb func(*repair.Draft) error) error {
@@ -151,7 +148,7 @@ func (opts *planOptions) run(a *output.App, verb func(*repair.Draft) error) erro
 			return err
 		}
 	}
-	out := planResult{Plan: outlineOf(plan), file: opts.planOut, at: opts.location(), command: opts.commandLine()}
+	out := planResult{Plan: outlineOf(plan), file: opts.planOut, at: opts.location(), command: opts.command}
 	if opts.apply {
 		applyBar := a.NewProgress()
 		applying := opts.applyOptions()
@@ -177,9 +174,10 @@ type planResult struct {
 	Outcome *repair.Outcome `json:"outcome"`
 	Nothing string          `json:"nothing,omitempty"` // why there is no plan
 
-	at            repair.Location
-	file, command string // command is the command line without --apply
-	failed        bool
+	at      repair.Location
+	file    string
+	command advice.Step // see planOptions
+	failed  bool
 }
 
 // planOutline is a plan without the file contents that it would write.
@@ -229,9 +227,8 @@ func writeSteps(w io.Writer, steps []stepOutline) {
 
 func (p planResult) writeText(w io.Writer) error {
 	if p.Plan == nil {
-		_, err := fmt.Fprintf(w, "%s\nTo check for other problems: chronik doctor %s\n", p.Nothing,
-			advice.Quote(p.at.Dir))
-		return err
+		printLine(w, "%s", p.Nothing)
+		return printLine(w, "To check for other problems: %s", advice.Command("doctor", p.at.Dir))
 	}
 	if err := p.Plan.writeText(w); err != nil {
 		return err
@@ -242,38 +239,37 @@ func (p planResult) writeText(w io.Writer) error {
 		err = outcomeText(p.at)(*p.Outcome, w)
 	case p.failed:
 	case p.file != "":
-		_, err = fmt.Fprintf(w, "Nothing was changed. To do it: chronik repair apply %s%s %s\n", p.at.Flags(),
-			p.Plan.acceptFlag(), p.file)
+		err = writeUnchanged(w, p.Plan.accepting(p.at.Command("repair apply")).Arg(p.file))
 	default:
-		_, err = fmt.Fprintf(w, "Nothing was changed. To do it: %s --apply%s\n", p.command, p.Plan.acceptFlag())
+		err = writeUnchanged(w, p.Plan.accepting(p.command.Switch("--apply")))
 	}
 	return err
 }
 
-// acceptFlag returns the --accept-loss flag that the plan requires, with a leading space, or "".
-func (p *planOutline) acceptFlag() string {
+// accepting adds --accept-loss to a step if the plan requires it.
+func (p *planOutline) accepting(step advice.Step) advice.Step {
 	if len(p.NeedsAccept) == 0 {
-		return ""
+		return step
 	}
-	return " --accept-loss " + repair.LossText(p.LossTotal)
+	return step.Flag("--accept-loss", repair.LossText(p.LossTotal))
 }
 
 // maxPrintedSteps limits the lists in a printed plan, so that the loss is visible without scrolling.
 const maxPrintedSteps = 12
 
 func (p *planOutline) writeText(w io.Writer) error {
-	fmt.Fprintf(w, "Plan %s: %s %s\n", p.ID, p.Verb, strings.Join(p.Args, " "))
+	printf(w, "Plan %s: %s %s\n", p.ID, p.Verb, strings.Join(p.Args, " "))
 	for _, line := range p.Summary {
-		fmt.Fprintf(w, "  %s\n", line)
+		printf(w, "  %s\n", line)
 	}
-	fmt.Fprintf(w, "Steps (%s will be checked again before the first step):\n", output.Pluralize(p.Inputs, "input"))
+	printf(w, "Steps (%s will be checked again before the first step):\n", output.Pluralize(p.Inputs, "input"))
 	writeSteps(w, p.Steps)
 	if len(p.Loss)+len(p.GroupOffsets) == 0 {
 		fmt.Fprintln(w, "Loss: nothing")
 	} else if p.LossTotal == repair.LossUnknown {
 		fmt.Fprintln(w, "Loss: the total is unknown")
 	} else {
-		fmt.Fprintf(w, "Loss: %d in total\n", p.LossTotal)
+		printf(w, "Loss: %d in total\n", p.LossTotal)
 	}
 	unknownByNote := map[string]int{} // number of losses of unknown size, by note
 	for i := range p.Loss {
@@ -288,7 +284,7 @@ func (p *planOutline) writeText(w io.Writer) error {
 			}
 		}
 		if l.Count == repair.LossUnknown {
-			fmt.Fprintf(w, "  %s: %s from %d onward, if there were any; count unknown, acknowledged: %s", l.Name(),
+			printf(w, "  %s: %s from %d onward, if there were any; count unknown, acknowledged: %s", l.Name(),
 				l.What, l.First, l.Acknowledged)
 		} else {
 			what := l.What
@@ -299,11 +295,11 @@ func (p *planOutline) writeText(w io.Writer) error {
 			if l.Topic == "" && l.TopicID == "" {
 				unit = "indexes"
 			}
-			fmt.Fprintf(w, "  %s: %d %s, %s %d to %d, acknowledged: %s", l.Name(), l.Count, what, unit, l.First, l.Last,
+			printf(w, "  %s: %d %s, %s %d to %d, acknowledged: %s", l.Name(), l.Count, what, unit, l.First, l.Last,
 				l.Acknowledged)
 		}
 		if l.Note != "" {
-			fmt.Fprintf(w, " (%s)", l.Note)
+			printf(w, " (%s)", l.Note)
 		}
 		fmt.Fprintln(w)
 	}
@@ -315,17 +311,17 @@ func (p *planOutline) writeText(w io.Writer) error {
 		if g.Unverified {
 			left += " (read from a damaged batch, may be wrong)"
 		}
-		fmt.Fprintf(w, "  group %s: committed offset %d of %s-%d; %s\n", g.Group, g.Offset, g.Topic, g.Partition, left)
+		printf(w, "  group %s: committed offset %d of %s-%d; %s\n", g.Group, g.Offset, g.Topic, g.Partition, left)
 	}
 	writeTransactions(w, p.Transactions)
 	if len(p.RemainingProblems) == 0 && !p.Kafka {
 		fmt.Fprintln(w, "Afterwards: the node starts without errors")
 	}
 	for _, line := range p.RemainingProblems {
-		fmt.Fprintf(w, "Remaining problem: %s\n", line)
+		printf(w, "Remaining problem: %s\n", line)
 	}
 	for _, why := range p.NeedsAccept {
-		fmt.Fprintf(w, "Needs --accept-loss %s: %s\n", repair.LossText(p.LossTotal), why)
+		printf(w, "Needs --accept-loss %s: %s\n", repair.LossText(p.LossTotal), why)
 	}
 	return nil
 }
@@ -342,32 +338,32 @@ func writeTransactions(w io.Writer, list []repair.TruncatedTransaction) {
 		if shown > maxPrintedSteps {
 			continue
 		}
-		fmt.Fprintf(w, "  transaction of producer %d in %s-%d from offset %d: ", t.Producer, t.Topic, t.Partition,
+		printf(w, "  transaction of producer %d in %s-%d from offset %d: ", t.Producer, t.Topic, t.Partition,
 			t.First)
 		switch {
 		case t.Effect == repair.CoordinatorStateLost:
-			fmt.Fprintf(w, "its coordinator loses its state; it is %s in this partition\n", t.Result)
+			printf(w, "its coordinator loses its state; it is %s in this partition\n", t.Result)
 		case t.Result == repair.StillOpen:
-			fmt.Fprintf(w, "%s; it is open, and its coordinator will end it\n", t.Effect)
+			printf(w, "%s; it is open, and its coordinator will end it\n", t.Effect)
 		case t.Assumed && t.Result == repair.Aborted:
-			fmt.Fprintf(w, "%s; its outcome is unknown, so it is aborted, and read_committed consumers no longer get "+
+			printf(w, "%s; its outcome is unknown, so it is aborted, and read_committed consumers no longer get "+
 				"its other records\n", t.Effect)
 		case t.Assumed:
-			fmt.Fprintf(w, "%s; it is committed, but that is unproven\n", t.Effect)
+			printf(w, "%s; it is committed, but that is unproven\n", t.Effect)
 		case t.MarkerWritten:
-			fmt.Fprintf(w, "%s; it was %s, and its marker is rewritten\n", t.Effect, t.Result)
+			printf(w, "%s; it was %s, and its marker is rewritten\n", t.Effect, t.Result)
 		case t.Effect == repair.Incomplete:
-			fmt.Fprintf(w, "%s; it was %s, and its other records stay %[2]s\n", t.Effect, t.Result)
+			printf(w, "%s; it was %s, and its other records stay %[2]s\n", t.Effect, t.Result)
 		default:
-			fmt.Fprintf(w, "%s; it was %s, and stays open until another replica restores the marker or 'chronik txn "+
+			printf(w, "%s; it was %s, and stays open until another replica restores the marker or 'chronik txn "+
 				"abort' ends it\n", t.Effect, t.Result)
 		}
 	}
 	if shown > maxPrintedSteps {
-		fmt.Fprintf(w, "  and %s more; -o json lists them\n", output.Pluralize(shown-maxPrintedSteps, "transaction"))
+		printf(w, "  and %s more; -o json lists them\n", output.Pluralize(shown-maxPrintedSteps, "transaction"))
 	}
 	if forgotten > 0 {
-		fmt.Fprintf(w, "  and %s that had no records before the truncation point\n",
+		printf(w, "  and %s that had no records before the truncation point\n",
 			output.Pluralize(forgotten, "transaction"))
 	}
 }
@@ -399,13 +395,12 @@ func outcomeText(at repair.Location) func(repair.Outcome, io.Writer) error {
 		if o.AlreadyDone {
 			already = " already; nothing was done"
 		}
-		_, err := fmt.Fprintf(w, "%s: %s %s%s. The plan, the overwritten bytes and the undo plan are in %s\n",
+		err := printf(w, "%s: %s %s%s. The plan, the overwritten bytes and the undo plan are in %s\n",
 			o.State, o.Verb, o.ID, already, o.BackupDir)
 		if err != nil || o.State != datadir.RepairApplied {
 			return err
 		}
-		_, err = fmt.Fprintf(w, "To undo it, before the node is started: chronik repair undo %s %s\n", at.Flags(), o.ID)
-		return err
+		return printf(w, "To undo it, before the node is started: %s\n", at.Command("repair undo", o.ID))
 	}
 }
 

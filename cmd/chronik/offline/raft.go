@@ -11,6 +11,7 @@ import (
 
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
 )
@@ -37,6 +38,11 @@ type raftOptions struct {
 
 func (o *raftOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.live, "live", false, "allow a running node, and read only what it has made durable")
+}
+
+// command returns a step that reads a directory as this command does.
+func (o *raftOptions) command(name, path string) advice.Step {
+	return advice.Command(name).OptionalFlag("--live", o.live).Arg(path)
 }
 
 func (o *raftOptions) open(path string) (*raftdump.Dir, error) {
@@ -180,9 +186,7 @@ func (raftDumpText) Item(w io.Writer, value any) error {
 	if e.Damage != "" {
 		fmt.Fprintf(&b, " DAMAGED: %s", e.Damage)
 	}
-	b.WriteByte('\n')
-	_, err := io.WriteString(w, b.String())
-	return err
+	return printLine(w, "%s", b.String())
 }
 
 func (raftDumpText) Summary(w io.Writer, value any) error {
@@ -190,8 +194,7 @@ func (raftDumpText) Summary(w io.Writer, value any) error {
 	if !ok {
 		return fmt.Errorf("expected a summary, got %T", value)
 	}
-	_, err := fmt.Fprintf(w, "%s: term %d, committed to %d, snapshot at %d, last index %d; %d shown, %d uncommitted, "+
+	return printf(w, "%s: term %d, committed to %d, snapshot at %d, last index %d; %d shown, %d uncommitted, "+
 		"%d overwritten, %d damaged\n",
 		s.Target, s.Term, s.Commit, s.Snapshot, s.LastIndex, s.Entries, s.Uncommitted, s.Overwritten, s.Damaged)
-	return err
 }

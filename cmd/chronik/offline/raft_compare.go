@@ -81,25 +81,23 @@ func raftCompareText(c *raftdump.Comparison, w io.Writer) error {
 		return err
 	}
 	for _, line := range c.Notes {
-		fmt.Fprintln(w, line)
+		printLine(w, "%s", line)
 	}
 	d := c.Divergence
 	if d == nil {
-		_, err := fmt.Fprintf(w, "no divergence: %d shared entries are identical, and so is the metadata at index %d\n",
+		return printf(w, "no divergence: %d shared entries are identical, and so is the metadata at index %d\n",
 			c.Entries, c.State)
-		return err
 	}
 	where := d.Kind
 	if d.Index > 0 {
 		where = fmt.Sprintf("%s at index %d", d.Kind, d.Index)
 	}
-	fmt.Fprintf(w, "first divergence: %s\n", where)
+	printf(w, "first divergence: %s\n", where)
 	for i, has := range d.Values {
 		if has == "" {
 			has = "nothing"
 		}
-		fmt.Fprintf(w, "  %s: %s\n", c.Members[i].Path, has)
+		printf(w, "  %s: %s\n", c.Members[i].Path, has)
 	}
-	_, err := fmt.Fprintf(w, "suspect: %s: %s\n", d.Suspect, d.Explanation)
-	return err
+	return printf(w, "suspect: %s: %s\n", d.Suspect, d.Explanation)
 }

@@ -128,25 +128,25 @@ func hardStateText(h *raftdump.HardState, w io.Writer) error {
 	if err := heads.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "\nquorum:   voters %x", h.Voters)
+	printf(w, "\nquorum:   voters %x", h.Voters)
 	if len(h.Learners) > 0 {
-		fmt.Fprintf(w, ", learners %x", h.Learners)
+		printf(w, ", learners %x", h.Learners)
 	}
 	if h.Member != 0 {
-		fmt.Fprintf(w, "; this is member %x", h.Member)
+		printf(w, "; this is member %x", h.Member)
 	}
-	fmt.Fprintf(w, "\nlog:      snapshot at index %d, last index %d, highest term %d\n", h.Snapshot, h.Last, h.LastTerm)
+	printf(w, "\nlog:      snapshot at index %d, last index %d, highest term %d\n", h.Snapshot, h.Last, h.LastTerm)
 	for _, why := range h.Explanation {
-		fmt.Fprintf(w, "why:      %s\n", why)
+		printf(w, "why:      %s\n", why)
 	}
 	if h.Effective == nil {
 		fmt.Fprintln(w, "used:     none; the node cannot start")
 	} else {
-		fmt.Fprintf(w, "used:     term %d, vote %x, commit %d\n", h.Effective.Term, h.Effective.Vote,
+		printf(w, "used:     term %d, vote %x, commit %d\n", h.Effective.Term, h.Effective.Vote,
 			h.Effective.Commit)
 	}
-	if h.Next != "" {
-		fmt.Fprintf(w, "next:     %s\n", h.Next)
+	if !h.Next.IsZero() {
+		printf(w, "next:     %s\n", h.Next)
 	}
 	return nil
 }

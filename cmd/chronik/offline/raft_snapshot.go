@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -147,9 +148,11 @@ func newSnapshotDump(a *output.App) *cobra.Command {
 			var damaged *raftdump.DamagedError
 			switch {
 			case errors.As(err, &damaged):
-				return output.Errorf(output.ExitCorrupt, "%w; run `chronik raft snapshot verify %s`", err, args[0])
+				return output.Errorf(output.ExitCorrupt, "%w; run %s", err,
+					o.command("raft snapshot verify", args[0]).Quoted())
 			case errors.Is(err, raftdump.ErrNoSnapshot):
-				return output.Errorf(output.ExitNotFound, "%w; run `chronik raft snapshot list %s`", err, args[0])
+				return output.Errorf(output.ExitNotFound, "%w; run %s", err,
+					o.command("raft snapshot list", args[0]).Quoted())
 			}
 			started := raftStartedError(args[0], err)
 			if err != nil && started == nil {
@@ -168,12 +171,13 @@ func newSnapshotDump(a *output.App) *cobra.Command {
 }
 
 func snapshotText(s *raftdump.Snapshot, w io.Writer) error {
-	fmt.Fprintf(w, "%s: index %d, term %d, %s, state %s\n", s.File, s.Index, s.Term, humanize.Size(s.Size), s.Hash)
-	fmt.Fprintf(w, "voters %x, learners %x; the log is retained from index %d\n", s.Voters, s.Learners, s.BaseIndex+1)
+	printf(w, "%s: index %d, term %d, %s, state %s\n", s.File, s.Index, s.Term, humanize.Size(s.Size), s.Hash)
+	printf(w, "voters %x, learners %x; the log is retained from index %d\n", s.Voters, s.Learners, s.BaseIndex+1)
 	var b bytes.Buffer
-	if err := json.Indent(&b, s.State, "", "  "); err != nil {
+	if err := json.Indent(&b, advice.EscapeJSON(s.State), "", "  "); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "%s\n", b.Bytes())
+	b.WriteByte('\n')
+	_, err := b.WriteTo(w)
 	return err
 }

@@ -135,27 +135,23 @@ func (*survivorsText) Item(w io.Writer, item any) error {
 		records += s.Partitions[i].End - s.Partitions[i].LogStart
 	}
 	if s.Raft == nil {
-		_, err := fmt.Fprintf(w, "%s: %s of cluster %s, %s with %s; its Raft state is damaged: %s\n",
+		return printf(w, "%s: %s of cluster %s, %s with %s; its Raft state is damaged: %s\n",
 			s.Path, s.Member, s.ClusterID, output.Pluralize(len(s.Partitions), "partition"),
 			output.Pluralize(records, "offset"), s.Problem)
-		return err
 	}
-	_, err := fmt.Fprintf(w, "%s: %s of cluster %s, term %d, last entry %d of term %d, committed to %d, %s, "+
+	return printf(w, "%s: %s of cluster %s, term %d, last entry %d of term %d, committed to %d, %s, "+
 		"%s with %s\n",
 		s.Path, s.Member, s.ClusterID, s.Raft.Term, s.Raft.Last, s.Raft.LastTerm, s.Raft.Commit,
 		output.Pluralize(len(s.Raft.Voters), "voter"), output.Pluralize(len(s.Partitions), "partition"),
 		output.Pluralize(records, "offset"))
-	return err
 }
 
 func (t *survivorsText) Summary(w io.Writer, _ any) error {
 	if t.out.dryRun {
-		return writeUnchanged(w, withoutDryRun(t.out.cmd))
+		return writeUnchanged(w, invocation(t.out.cmd))
 	}
-	_, err := fmt.Fprintf(w,
-		"Written to %s. Once you have collected from all survivors: chronik recover plan --out plan.json %s\n",
-		t.out.name, advice.Quote(t.out.name))
-	return err
+	next := advice.Command("recover plan").Flag("--out", "plan.json").Arg(t.out.name)
+	return printLine(w, "Written to %s. Once you have collected from all survivors: %s", t.out.name, next)
 }
 
 func newRecoverPlan(a *output.App) *cobra.Command {
@@ -216,10 +212,10 @@ type recoveryText struct {
 }
 
 func (r recoveryText) writeText(w io.Writer) error {
-	fmt.Fprintf(w, "Cluster %s continues in recovery epoch %d, with the metadata of %s.\n", r.ClusterID, r.Epoch,
+	printf(w, "Cluster %s continues in recovery epoch %d, with the metadata of %s.\n", r.ClusterID, r.Epoch,
 		r.Survivors[0])
 	for _, m := range r.LostMembers {
-		fmt.Fprintf(w, "  removed: %s, directory %s\n", m, m.Directory)
+		printf(w, "  removed: %s, directory %s\n", m, m.Directory)
 	}
 	if r.survivors[0].Diverged {
 		fmt.Fprintln(w, "The removed nodes have continued without committed metadata. Stop them, and keep their "+
@@ -236,37 +232,37 @@ func (r recoveryText) writeText(w io.Writer) error {
 		case f.MayBeStale:
 			stale++
 		case f.Lost == quorum.Unknown:
-			fmt.Fprintf(w, "  %s-%d: may lose an unknown number of records from offset %d onward: %s\n", f.Topic,
+			printf(w, "  %s-%d: may lose an unknown number of records from offset %d onward: %s\n", f.Topic,
 				f.Partition, f.End, f.Note)
 		default:
-			fmt.Fprintf(w, "  %s-%d: loses %s from offset %d onward: %s\n", f.Topic, f.Partition,
+			printf(w, "  %s-%d: loses %s from offset %d onward: %s\n", f.Topic, f.Partition,
 				output.Pluralize(f.Lost, "record"), f.End,
 				f.Note)
 		}
 	}
 	if r.MayBeStale {
-		fmt.Fprintf(w, "The loss is unknown. %d of %s will keep every record that was acknowledged "+
+		printf(w, "The loss is unknown. %d of %s will keep every record that was acknowledged "+
 			"with acks=all while a survivor was still in contact with the lost nodes.\n", stale,
 			output.Pluralize(len(r.Partitions), "partition"))
 	} else {
-		fmt.Fprintf(w, "%d of %s will keep every record that was acknowledged with acks=all.\n",
+		printf(w, "%d of %s will keep every record that was acknowledged with acks=all.\n",
 			intact, output.Pluralize(len(r.Partitions), "partition"))
 	}
 	for _, line := range r.Caveats {
-		fmt.Fprintf(w, "  %s\n", line)
+		printf(w, "  %s\n", line)
 	}
 	if r.out.dryRun {
-		return printLine(w, "Nothing was changed. To write the plan: %s", withoutDryRun(r.out.cmd))
+		return printLine(w, "Nothing was changed. To write the plan: %s", invocation(r.out.cmd))
 	}
-	fmt.Fprintf(w, "Nothing was changed. To do it, on each survivor:\n")
+	printf(w, "Nothing was changed. To do it, on each survivor:\n")
 	for _, m := range r.Survivors {
 		dir := "DIR"
 		for _, s := range r.survivors {
 			if s.Member == m {
-				dir = advice.Quote(s.Path)
+				dir = s.Path
 			}
 		}
-		fmt.Fprintf(w, "  %s: chronik recover apply %s %s\n", m, dir, advice.Quote(r.out.name))
+		printf(w, "  %s: %s\n", m, advice.Command("recover apply", dir, r.out.name))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 )
@@ -151,7 +152,7 @@ func printRepairPreview(a *output.App, cmd *cobra.Command, preview *repair.Previ
 			printLine(w, "Undo of %s %s. Steps:", p.Verb, p.ID)
 			writeSteps(w, p.Steps)
 		}
-		return writeUnchanged(w, withoutDryRun(cmd))
+		return writeUnchanged(w, invocation(cmd))
 	})
 }
 
@@ -245,7 +246,7 @@ finishes it).`,
 // repairItem is one row of `repair status`.
 type repairItem struct {
 	datadir.Repair
-	Next string `json:"next,omitempty"`
+	Next advice.Step `json:"next,omitzero"`
 }
 
 func repairStatus(a *output.App, at repair.Location) error {
@@ -287,7 +288,7 @@ func (r *repairsText) Item(w io.Writer, item any) error {
 		r.t = &output.Table{To: w, Headers: []string{"REPAIR", "STATE", "COMMAND", "CHANGED", "NEXT"}}
 	}
 	return r.t.Row(i.ID, string(i.State), i.Verb, i.Changed.Format(time.RFC3339),
-		strings.Join([]string{i.Next, i.Problem}, " "))
+		strings.Join([]string{i.Next.Line(), i.Problem}, " "))
 }
 
 func (r *repairsText) Summary(w io.Writer, _ any) error {

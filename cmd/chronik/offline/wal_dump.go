@@ -15,7 +15,6 @@ import (
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -112,8 +111,8 @@ func (o *walDumpOptions) run(
 		if o.topic != "" {
 			ofTopic = " of topic " + o.topic
 		}
-		return output.Errorf(output.ExitNotFound, "%s has no partition %d%s; chronik wal scan %s lists its contents",
-			target.Path, o.partition, ofTopic, advice.Quote(target.Path))
+		return output.Errorf(output.ExitNotFound, "%s has no partition %d%s; %s lists its contents",
+			target.Path, o.partition, ofTopic, target.ScanCommand())
 	}
 	bar.Clear()
 	return p.Close(sum)
@@ -232,9 +231,7 @@ func dumpLine(i *walinspect.Item, w io.Writer) error {
 	if i.Damage != "" {
 		fmt.Fprintf(&b, " DAMAGED: %s", i.Damage)
 	}
-	b.WriteByte('\n')
-	_, err := io.WriteString(w, b.String())
-	return err
+	return printLine(w, "%s", b.String())
 }
 
 func itemLine(b *strings.Builder, i *walinspect.Item) {
@@ -323,6 +320,5 @@ func dumpEnd(s *walinspect.DumpSummary, w io.Writer) error {
 	if s.Records > 0 {
 		shown += output.Pluralize(s.Records, "record") + ", "
 	}
-	_, err := fmt.Fprintf(w, "%s (%s): %s%d damaged\n", s.Target, s.Kind, shown, s.Damaged)
-	return err
+	return printf(w, "%s (%s): %s%d damaged\n", s.Target, s.Kind, shown, s.Damaged)
 }

@@ -37,7 +37,7 @@ type walReplayOptions struct {
 	keepUnproven bool
 	nodeID       int32
 	dryRun       bool
-	realRun      string // the command without --dry-run
+	realRun      advice.Step // the command without --dry-run
 
 	topics  []string
 	prefix  string
@@ -99,7 +99,7 @@ Exit codes:
   chronik wal replay ./chronik-data --to 127.0.0.1:9092 --topic orders=orders-2 --rate 20`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.realRun = withoutDryRun(cmd)
+			o.realRun = invocation(cmd)
 			return o.run(a, cmd, args)
 		},
 	}
@@ -273,8 +273,8 @@ func (o *walReplayOptions) clusterError(ctx context.Context, d *dial.Dialer, dir
 func (o *walReplayOptions) explainRejection(ctx context.Context, d *dial.Dialer, err error) error {
 	if errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		principal := acltext.FormatPrincipal(acltext.ParsePrincipal(cmp.Or(d.Principal(ctx, o.to), "PRINCIPAL")))
-		return fmt.Errorf("%w; an administrator can grant access: chronik acl allow %s read,write,create 'topic:*'",
-			err, advice.Quote(principal))
+		return fmt.Errorf("%w; an administrator can grant access: %s", err,
+			advice.Command("acl allow", principal, "read,write,create", "topic:*").Flag("--bootstrap", o.to))
 	}
 	if (errors.Is(err, replay.ErrUnreachable) || errors.Is(err, kerr.SaslAuthenticationFailed)) && ctx.Err() == nil {
 		return d.Explain(o.to, err)
@@ -355,10 +355,10 @@ func dirReportText(r *replay.DirReport, w io.Writer) error {
 		return err
 	}
 	if omitted > 0 {
-		fmt.Fprintf(w, "not listed: %s of internal topics\n", output.Pluralize(omitted, "empty partition"))
+		printf(w, "not listed: %s of internal topics\n", output.Pluralize(omitted, "empty partition"))
 	}
 	writeDamage(r, w)
-	fmt.Fprintf(w, "%s: LSN %d (checkpoint %d and %s after it); %s, %s: %d equal, %d "+
+	printf(w, "%s: LSN %d (checkpoint %d and %s after it); %s, %s: %d equal, %d "+
 		"different, %d in the WAL only\n",
 		r.Out, r.LSN, r.Checkpoint, output.Pluralize(r.Frames, "frame"),
 		output.Pluralize(len(r.Partitions), "partition"), output.Pluralize(r.Records, "record"), r.Equal,
@@ -366,21 +366,20 @@ func dirReportText(r *replay.DirReport, w io.Writer) error {
 	if r.Torn > 0 {
 		fmt.Fprintln(w, "an interrupted write at the end of the WAL was truncated; none of it had been acknowledged")
 	}
-	fmt.Fprintf(w, "metadata: index %d, %s, hash %s\n", r.Metadata.Index,
+	printf(w, "metadata: index %d, %s, hash %s\n", r.Metadata.Index,
 		output.Pluralize(r.Metadata.Topics, "topic"), r.Metadata.Hash)
-	_, err := fmt.Fprintf(w,
+	return printf(w,
 		"%s is a copy of node %d of cluster %s, with the same directory ID: start it instead of %s, never both\n",
 		r.Out, r.Identity.NodeID, r.Identity.ClusterID, r.Source)
-	return err
 }
 
 func writeUnreadable(w io.Writer, ranges []replay.Unreadable) {
 	for i, u := range ranges {
 		if i == maxPrintedSteps {
-			fmt.Fprintf(w, "unreadable: %s more; -o json lists them\n", output.Pluralize(len(ranges)-i, "range"))
+			printf(w, "unreadable: %s more; -o json lists them\n", output.Pluralize(len(ranges)-i, "range"))
 			break
 		}
-		fmt.Fprintf(w, "unreadable: %s\n", u)
+		printf(w, "unreadable: %s\n", u)
 	}
 }
 
@@ -388,20 +387,20 @@ func writeUnreadable(w io.Writer, ranges []replay.Unreadable) {
 func writeDamage(r *replay.DirReport, w io.Writer) {
 	writeUnreadable(w, r.Unreadable)
 	for _, l := range r.Lost {
-		fmt.Fprintf(w, "skipped: %s\n", l)
+		printf(w, "skipped: %s\n", l)
 	}
 	if len(r.Repair)+len(r.Transactions)+len(r.Accepted) > 0 {
-		fmt.Fprintf(w, "repair of %s:\n", r.Out)
+		printf(w, "repair of %s:\n", r.Out)
 	}
 	for _, line := range slices.Concat(r.Repair, r.Accepted) {
-		fmt.Fprintf(w, "  %s\n", line)
+		printf(w, "  %s\n", line)
 	}
 	writeTransactions(w, r.Transactions)
 	if r.Salvaged {
-		fmt.Fprintf(w, "the damage is repaired in %s: consumers skip the lost offsets and aborted records\n", r.Out)
+		printf(w, "the damage is repaired in %s: consumers skip the lost offsets and aborted records\n", r.Out)
 	} else if len(r.Lost)+len(r.Unreadable) > 0 {
-		fmt.Fprintf(w, "%s keeps the damage, because its node can resync from other replicas; only if none is left: "+
-			"chronik repair plan %s\n", r.Out, advice.Quote(r.Out))
+		printf(w, "%s keeps the damage, because its node can resync from other replicas; only if none is left: "+
+			"%s\n", r.Out, advice.Command("repair plan", r.Out))
 	}
 }
 
@@ -427,16 +426,16 @@ func clusterReportText(r *replay.ClusterReport, w io.Writer) error {
 		return err
 	}
 	for _, l := range r.Lost {
-		fmt.Fprintf(w, "skipped: %s\n", l)
+		printf(w, "skipped: %s\n", l)
 	}
 	for _, n := range r.Notes {
-		fmt.Fprintln(w, "note:", n)
+		printLine(w, "note: %s", n)
 	}
 	if len(r.Internal) > 0 {
-		fmt.Fprintf(w, "internal topics not replayed: %s\n", strings.Join(r.Internal, ", "))
+		printf(w, "internal topics not replayed: %s\n", strings.Join(r.Internal, ", "))
 	}
 	if r.Control+r.Aborted+r.Open > 0 {
-		fmt.Fprintf(w, "not sent: %s, %s of aborted and %d of open transactions\n",
+		printf(w, "not sent: %s, %s of aborted and %d of open transactions\n",
 			output.Pluralize(r.Control, "control batch"),
 			output.Pluralize(r.Aborted, "record"), r.Open)
 	}
@@ -447,10 +446,9 @@ func clusterReportText(r *replay.ClusterReport, w io.Writer) error {
 	case r.Resumed:
 		what = "resumed and finished:"
 	}
-	_, err := fmt.Fprintf(w, "%s %s in %s (%s) to cluster %s, %s had already been written; "+
+	return printf(w, "%s %s in %s (%s) to cluster %s, %s had already been written; "+
 		"this run sent %s in %.1f s; resume file %s\n",
 		what, output.Pluralize(r.Records, "record"), output.Pluralize(r.Batches, "batch"), humanize.Size(r.Bytes),
 		r.Cluster, output.Pluralize(r.Duplicates, "batch"), humanize.Size(r.Sent), r.Seconds,
 		r.Resume)
-	return err
 }

@@ -53,7 +53,7 @@ func importError(a *output.App, dirs []string, err error) error {
 	var damage *replay.DamageError
 	if errors.As(err, &damage) {
 		for _, l := range damage.Lost {
-			fmt.Fprintf(a.Err, "lost: %s\n", l)
+			printLine(a.Err, "lost: %s", l)
 		}
 		return output.Errorf(lossCode(damage.Lost), "nothing was imported, because no directory has these records; "+
 			"add the log directories of other brokers, or import the rest with --skip-damaged")
@@ -65,7 +65,8 @@ func importReportText(r *kafkaimport.Report, w io.Writer) error {
 	t := output.Table{To: w, Headers: []string{"TOPIC", "PARTITION", "OFFSETS", "RECORDS", "SIZE", "REPLICAS", "FROM"}}
 	var committed, open int
 	for _, p := range r.Partitions {
-		committed, open = committed+p.Committed, open+p.Open
+		committed += p.Committed
+		open += p.Open
 		from := "-"
 		if len(p.From) > 0 {
 			from = strings.Join(p.From, ", ")
@@ -80,21 +81,21 @@ func importReportText(r *kafkaimport.Report, w io.Writer) error {
 		return err
 	}
 	for _, l := range r.Lost {
-		fmt.Fprintf(w, "skipped: %s\n", l)
+		printf(w, "skipped: %s\n", l)
 	}
-	fmt.Fprintf(w, "imported %s with %s (%s), %s, %s, %s and %s in %.1f s\n", output.Pluralize(r.Topics, "topic"),
+	printf(w, "imported %s with %s (%s), %s, %s, %s and %s in %.1f s\n", output.Pluralize(r.Topics, "topic"),
 		output.Pluralize(r.Records, "record"), humanize.Size(r.Bytes), output.Pluralize(r.Groups, "group"),
 		output.Pluralize(r.ACLs, "ACL"), output.Pluralize(r.Users, "user"), output.Pluralize(r.Quotas, "quota"),
 		r.Seconds)
 	for _, note := range r.Notes {
-		fmt.Fprintln(w, "note:", advice.Escape(note))
+		printLine(w, "note: %s", note)
 	}
 	if committed > 0 {
-		fmt.Fprintf(w, "note: wrote %s for transactions that Kafka had decided to commit\n",
+		printf(w, "note: wrote %s for transactions that Kafka had decided to commit\n",
 			output.Pluralize(committed, "marker"))
 	}
 	if open > 0 {
-		fmt.Fprintf(w, "note: the node will write %s for transactions that were still open\n",
+		printf(w, "note: the node will write %s for transactions that were still open\n",
 			output.Pluralize(open, "abort marker"))
 	}
 	if r.RetentionUnknown {
@@ -105,9 +106,9 @@ func importReportText(r *kafkaimport.Report, w io.Writer) error {
 		fmt.Fprintln(w, "note: ACLs and users take effect only if the node has authorizer.class.name and a SASL "+
 			"listener; see docs/migrate.md")
 	}
-	next := "chronik serve --data-dir " + advice.Quote(r.Out)
+	next := advice.Command("serve").Flag("--data-dir", r.Out)
 	if r.Identity.NodeID != defaultNodeID {
-		next += fmt.Sprintf(" --node-id %d", r.Identity.NodeID)
+		next = next.Flag("--node-id", r.Identity.NodeID)
 	}
 	_, err := fmt.Fprintln(w, "next:", next)
 	return err

@@ -48,7 +48,6 @@ func scanRow(e *walinspect.Entry) []string {
 }
 
 func scanEnd(sum *walinspect.ScanSummary, w io.Writer) error {
-	_, err := fmt.Fprintf(w, "%s (%s): %s, %s\n", sum.Target, sum.Kind, output.Pluralize(sum.Files, "file"),
+	return printf(w, "%s (%s): %s, %s\n", sum.Target, sum.Kind, output.Pluralize(sum.Files, "file"),
 		humanize.Size(sum.Size))
-	return err
 }

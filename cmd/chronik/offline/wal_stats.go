@@ -175,13 +175,13 @@ func sizesText(s walinspect.Sizes) string {
 }
 
 func statsEnd(s *walinspect.StatsSummary, w io.Writer) error {
-	fmt.Fprintf(w, "%s (%s): %s, %s: %s in %s, %s", s.Target, s.Kind, output.Pluralize(s.Topics, "topic"),
+	printf(w, "%s (%s): %s, %s: %s in %s, %s", s.Target, s.Kind, output.Pluralize(s.Topics, "topic"),
 		output.Pluralize(s.Partitions, "partition"),
 		output.Pluralize(s.Records, "record"), countedBatches(s.Batches), humanize.Size(s.Size))
 	if s.LastLSN > 0 {
-		fmt.Fprintf(w, ", WAL up to LSN %d", s.LastLSN)
+		printf(w, ", WAL up to LSN %d", s.LastLSN)
 	}
-	fmt.Fprintf(w, "; %s read in %.1f s\n", humanize.Size(s.Bytes), s.Seconds)
+	printf(w, "; %s read in %.1f s\n", humanize.Size(s.Bytes), s.Seconds)
 	if s.Verdict == finding.Clean {
 		return nil
 	}
@@ -193,8 +193,7 @@ func statsEnd(s *walinspect.StatsSummary, w io.Writer) error {
 			left = append(left, fmt.Sprintf("%d %s", n, v))
 		}
 	}
-	_, err := fmt.Fprintf(w, "damaged and not counted: %s; for details run: %s\n", strings.Join(left, ", "), s.Next)
-	return err
+	return printf(w, "damaged and not counted: %s; for details run: %s\n", strings.Join(left, ", "), s.Next)
 }
 
 func countedBatches(n int64) string {

@@ -12,7 +12,6 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/walinspect"
 )
@@ -71,7 +70,8 @@ func printFindings(
 	a *output.App, kind string, target *walinspect.Target, level walinspect.Level, bar *output.Progress,
 ) error {
 	p := a.NewPrinter(kind, output.Prose[*finding.Finding, *walinspect.Verification]{
-		Each: findingText, End: verificationText,
+		Each: findingText,
+		End:  func(s *walinspect.Verification, w io.Writer) error { return verificationText(target, s, w) },
 	})
 	sum, err := target.Verify(level, func(f *finding.Finding) error {
 		bar.Clear()
@@ -115,9 +115,9 @@ func findingText(f *finding.Finding, w io.Writer) error {
 	if f.Length > 0 {
 		where += fmt.Sprintf(", %d bytes", f.Length)
 	}
-	fmt.Fprintf(w, "%s: %s: %s: %s\n", output.Colorize(w, string(f.Verdict)), where, f.Record, f.Reason)
+	printf(w, "%s: %s: %s: %s\n", colored(f.Verdict), where, f.Record, f.Reason)
 	if f.Rule != "" {
-		fmt.Fprintf(w, "  rule:     %s\n", f.Rule)
+		printf(w, "  rule:     %s\n", f.Rule)
 	}
 	if f.Topic != "" {
 		holds := f.Topic
@@ -127,25 +127,24 @@ func findingText(f *finding.Finding, w io.Writer) error {
 		if f.FirstOffset != nil && f.LastOffset != nil {
 			holds += fmt.Sprintf(" offsets %d-%d", *f.FirstOffset, *f.LastOffset)
 		}
-		fmt.Fprintf(w, "  in:       %s\n", holds)
+		printf(w, "  in:       %s\n", holds)
 	}
 	if f.FirstLSN != 0 {
-		fmt.Fprintf(w, "  LSN:      %d-%d\n", f.FirstLSN, f.LastLSN)
+		printf(w, "  LSN:      %d-%d\n", f.FirstLSN, f.LastLSN)
 	}
 	for _, l := range f.Lost {
-		fmt.Fprintf(w, "  lost:     %s\n", l)
+		printf(w, "  lost:     %s\n", l)
 	}
 	if f.Incomplete {
 		fmt.Fprintln(w, "  lost:     possibly more data that cannot be identified")
 	}
 	if f.Bitflip != nil {
-		fmt.Fprintf(w, "  bitflip:  %s\n", f.Bitflip)
+		printf(w, "  bitflip:  %s\n", f.Bitflip)
 	}
-	_, err := fmt.Fprintf(w, "  evidence: %s\n  next:     %s\n", f.Evidence, f.Next)
-	return err
+	return printf(w, "  evidence: %s\n  next:     %s\n", f.Evidence, f.Next)
 }
 
-func verificationText(s *walinspect.Verification, w io.Writer) error {
+func verificationText(target *walinspect.Target, s *walinspect.Verification, w io.Writer) error {
 	var counts []string
 	for v, n := range s.Findings {
 		counts = append(counts, fmt.Sprintf("%d %s", n, v))
@@ -154,15 +153,11 @@ func verificationText(s *walinspect.Verification, w io.Writer) error {
 	if len(counts) == 0 {
 		counts = []string{"no findings"}
 	}
-	fmt.Fprintf(w, "%s: %s (%s): %s\n", s.Target, output.Colorize(w, string(s.Verdict)), s.Kind,
+	printf(w, "%s: %s (%s): %s\n", s.Target, colored(s.Verdict), s.Kind,
 		strings.Join(counts, ", "))
-	_, err := fmt.Fprintf(w, "%s read in %.1f s (%s)%s\n", humanize.Size(s.Bytes), s.Seconds, s.Level, s.Scope())
+	err := printf(w, "%s read in %.1f s (%s)%s\n", humanize.Size(s.Bytes), s.Seconds, s.Level, s.Scope())
 	if (s.Kind == walinspect.DataDir || s.Kind == walinspect.KafkaDir) && s.Verdict != finding.Clean {
-		live := ""
-		if s.Live {
-			live = "--live "
-		}
-		_, err = fmt.Fprintf(w, "next: chronik doctor %s%s\n", live, advice.Quote(s.Target))
+		err = printf(w, "next: %s\n", target.DoctorCommand())
 	}
 	return err
 }
