@@ -64,7 +64,7 @@ func TestCompare(t *testing.T) {
 		"one entry in one term, two ways": {[]*Dir{good(1), other(2, 4)}, "entry", 5, UnknownSuspect, ""},
 		"an end that nobody committed": {
 			[]*Dir{newMember(t, 1, 5, 3, nil, "topic a", "topic b"), newMember(t, 2, 5, 4, nil, "topic a", "topic b")},
-			"", 0, "", "the next leader decides",
+			"", 0, "", "the next active controller decides",
 		},
 		"an end that gives way": {
 			[]*Dir{newMember(t, 1, 6, 4, nil, "topic a", "topic b"), newMember(t, 2, 5, 3, nil, "topic a", "topic b")},

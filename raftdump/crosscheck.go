@@ -80,7 +80,8 @@ func (v *verifier) checkLogOrder() {
 		e := &v.s.Entries[i]
 		if e.Reset && e.Status == raftlog.Committed && (v.s.Newest == nil || e.Index > v.s.Newest.Index) {
 			f := v.entryFinding(e, finding.Corrupt, finding.RaftSnapshotMissing, "the log begins after a snapshot "+
-				"from the leader with index %d and term %d, but that snapshot is missing or damaged", e.Index, e.Term)
+				"from the active controller with index %d and term %d, but that snapshot is missing or damaged",
+				e.Index, e.Term)
 			f.LossSummary = fmt.Sprintf("the metadata up to index %d", e.Index)
 			f.Next = v.d.snapshotsCommand()
 			v.report(f)

@@ -66,7 +66,7 @@ func (d *Draft) checkNoNewProblems(base vfs.FS) error {
 	slices.Sort(d.plan.RemainingProblems)
 	slices.Sort(introduced)
 	if len(introduced) > 0 {
-		return fmt.Errorf("%w: the plan would cause new problems at startup: %s", ErrRefused,
+		return fmt.Errorf("%w: the plan would cause new findings at startup: %s", ErrRefused,
 			strings.Join(introduced, "; "))
 	}
 	return nil

@@ -65,8 +65,9 @@ func RepairRaftState(d *Draft) error {
 	}
 	if len(r.Members) != 1 || r.Members[0] != r.Member {
 		return fmt.Errorf("%w: the members are %s, and this is member %x: in a multi-node cluster, a member with "+
-			"damaged Raft state could vote twice in one term and so elect two leaders; start the node, and it "+
-			"rejoins as a learner; if no other node is left, move raft/ out of the directory and make a new plan",
+			"damaged Raft state could vote twice in one term and so elect two active controllers; start the node, "+
+			"and it rejoins as a learner; if no other node is left, move raft/ out of the directory and make a new "+
+			"plan",
 			ErrRefused, formatMemberIDs(r.Members), r.Member)
 	}
 	if d.Standalone {

@@ -80,7 +80,7 @@ func (d *Draft) readRaft(index uint64) (v *raftView, err error) {
 
 // describeEntry returns a one-line description of an entry.
 func describeEntry(e *raftpb.Entry) string {
-	what := "empty entry of a new leader"
+	what := "empty entry of a new active controller"
 	if e.GetType() != raftpb.EntryNormal {
 		what = e.GetType().String()
 	} else if len(e.GetData()) > 0 {

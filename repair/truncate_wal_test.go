@@ -288,7 +288,7 @@ func TestTruncateThatHarms(t *testing.T) {
 	m := n.kill()
 	before := treeHash(t, m)
 	_, err := New(options(m), func(d *Draft) error { return TruncateWAL(d, inv.Highest+1) })
-	wantIs(t, err, ErrRefused, "would cause new problems at startup: partition t-0: stopped")
+	wantIs(t, err, ErrRefused, "would cause new findings at startup: partition t-0: stopped")
 	if treeHash(t, m) != before {
 		t.Fatal("something was changed")
 	}

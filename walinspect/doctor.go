@@ -186,7 +186,7 @@ func (t *Target) explainProblem(p *Problem, c *cause) {
 		p.Diagnosis = fmt.Sprintf(c.diagnosis, f.File)
 	}
 	if base, ok := strings.CutSuffix(f.File, ".0"); ok && c.code == "copy" && p.files[base+".1"] {
-		p.Diagnosis = fmt.Sprintf("Both copies of %s are unusable. The first problem says how to proceed.", base)
+		p.Diagnosis = fmt.Sprintf("Both copies of %s are unusable. The first diagnosis says how to proceed.", base)
 	}
 	if a, ok := t.kafkaAdvice(f); ok {
 		p.Diagnosis = fmt.Sprintf(a.diagnosis, f.File)

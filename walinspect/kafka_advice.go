@@ -188,7 +188,7 @@ func (t *Target) kraftAdvice(f *finding.Finding) remedy {
 	return remedy{"Apache Kafka's metadata is damaged or missing (%s). No plan repairs it, because it would then " +
 		"contradict the other controllers. If a majority of the controllers is intact and running, move the " +
 		"metadata partition out of the log directory, and this node fetches it again. Otherwise copy the cluster " +
-		"with 'chronik wal replay --to-dir'. The next command shows whether the controllers have a leader.",
+		"with 'chronik wal replay --to-dir'. The next command shows whether there is an active controller.",
 		describeQuorum, finding.Examine}
 }
 

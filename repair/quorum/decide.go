@@ -166,8 +166,9 @@ func checkOneHistory(all []*Survivor) error {
 	if diverged < 0 || other < 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has committed metadata that the cluster's last leader lacks, and %s may have followed "+
-		"that leader; a recovery continues only one history: to keep the committed metadata, collect without %s",
+	return fmt.Errorf("%w: %s has committed metadata that the cluster's last active controller lacks, and %s may "+
+		"have followed that controller; a recovery continues only one history: to keep the committed metadata, "+
+		"collect without %s",
 		ErrRefused, all[diverged].Member, all[other].Member, all[other].Path)
 }
 
@@ -213,8 +214,8 @@ func (d *decision) classifyMembers(all []*Survivor) error {
 	}
 	// During a joint configuration, an election needs a majority of both the new and the outgoing voters.
 	if isMajority(g.Voters, voting) && (len(g.Outgoing) == 0 || isMajority(g.Outgoing, voting)) {
-		return fmt.Errorf("%w: the survivors are a majority of the %d voters: start them, and they elect a leader "+
-			"without a recovery", ErrRefused, len(g.Voters))
+		return fmt.Errorf("%w: the survivors are a majority of the %d voters: start them, and they elect an active "+
+			"controller without a recovery", ErrRefused, len(g.Voters))
 	}
 	gone := map[ID]bool{}
 	for _, m := range known {

@@ -39,10 +39,10 @@ type doctorOptions struct {
 	clusterFlags          []string // the names of the flags that cluster has added
 }
 
-const doctorHelp = `With PATH, verify it and list its problems in the order in which to deal with them, each with the
-evidence and the data that is lost. The last line is the command to run next. Run doctor again after
-each step, until it finds no problem. A member of a cluster usually only needs to be started: it then
-repairs itself from the other nodes.
+const doctorHelp = `With PATH, verify it and group the findings by cause, in the order in which to deal with them. Each
+cause is listed with the evidence and the data that is lost. The last line is the command to run
+next. Run doctor again after each step, until there are no findings. A member of a cluster usually
+only needs to be started: it then repairs itself from the other nodes.
 
 Without PATH, print the status of the running cluster, and then warn of nodes that cannot be stopped,
 groups that will lose unread records within a day, and certificates that expire within 30 days. The

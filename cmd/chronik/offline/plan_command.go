@@ -228,7 +228,7 @@ func writeSteps(w io.Writer, steps []stepOutline) {
 func (p planResult) writeText(w io.Writer) error {
 	if p.Plan == nil {
 		printLine(w, "%s", p.Nothing)
-		return printLine(w, "To check for other problems: %s", advice.Command("doctor", p.at.Dir))
+		return printLine(w, "To check for other findings: %s", advice.Command("doctor", p.at.Dir))
 	}
 	if err := p.Plan.writeText(w); err != nil {
 		return err
@@ -318,7 +318,7 @@ func (p *planOutline) writeText(w io.Writer) error {
 		fmt.Fprintln(w, "Afterwards: the node starts without errors")
 	}
 	for _, line := range p.RemainingProblems {
-		printf(w, "Remaining problem: %s\n", line)
+		printf(w, "Remaining finding: %s\n", line)
 	}
 	for _, why := range p.NeedsAccept {
 		printf(w, "Needs --accept-loss %s: %s\n", repair.LossText(p.LossTotal), why)

@@ -79,7 +79,7 @@ position, index, term, type, size and status. The status is one of:
   committed    at or below the highest commit index stored on this disk
   uncommitted  above that commit index
   overwritten  replaced by a later entry with the same or a lower index
-  void         replaced by a snapshot from the leader
+  void         replaced by a snapshot from the active controller
 
 Metadata commands and membership changes are decoded. The dump continues after damage: it prints
 what remains of a damaged entry, and what the neighboring entries reveal about a lost one.`,
@@ -177,7 +177,7 @@ func (raftDumpText) Item(w io.Writer, value any) error {
 	}
 	switch {
 	case e.Problem != "":
-		fmt.Fprintf(&b, " PROBLEM: %s", e.Problem)
+		fmt.Fprintf(&b, " FINDING: %s", e.Problem)
 	case e.Changes != "":
 		fmt.Fprintf(&b, " %s %s", strconv.Quote(e.Changes), output.ShortenTo(string(e.ConfChange), maxCommandBytes))
 	case len(e.Command) > 0:

@@ -22,11 +22,11 @@ which they must agree but do not: a committed entry, or the metadata at an index
 have applied.
 
 The report names a suspect: the member that disagrees with two or more others, or whose disk shows
-damage. Otherwise the suspect is "unknown". A member is not suspected if the others have elected a
-leader without an entry that it had committed.
+damage. Otherwise the suspect is "unknown". A member is not suspected if the others have elected an
+active controller without an entry that it had committed.
 
-Logs that differ only in uncommitted entries at the end have not diverged, because the leader
-replaces those entries. Such differences are listed as notes.
+Logs that differ only in uncommitted entries at the end have not diverged, because the active
+controller replaces those entries. Such differences are listed as notes.
 
 Exit codes: 0 no divergence, 3 divergence, 5 a node is running (use --live), 7 the directories are
 not from the same quorum.`,

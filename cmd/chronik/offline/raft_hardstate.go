@@ -42,7 +42,7 @@ func newHardStateRepair(a *output.App) *cobra.Command {
 		Use:   "repair DIR",
 		Short: "Rebuild the damaged Raft state of a single node",
 		Long: `Rebuild the Raft state of a node that is the only member of its controller quorum and cannot start
-because of damage that 'chronik raft verify' reports. The new HardState has a term higher than any
+because of damage that 'chronik wal verify' reports. The new HardState has a term higher than any
 term found on disk, no vote, and the commit index that the Raft log, the snapshots and the WAL
 prove. The term never decreases.
 
@@ -52,7 +52,7 @@ read. If Raft entries are lost, the plan lists them and requires --accept-loss N
 number, or "unknown". Topics that appear only in the WAL are kept, but lose their configuration.
 
 This command is refused on a member of a cluster, because a member that has lost its vote could help
-to elect a second leader. Start the node instead: it rejoins as a learner.
+to elect a second active controller. Start the node instead: it rejoins as a learner.
 
 Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refused, 8 the files have
 changed since the plan was made, 9 out of disk space.`,

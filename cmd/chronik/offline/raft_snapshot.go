@@ -82,7 +82,7 @@ func snapshotsText(list []raftdump.Snapshot, w io.Writer) error {
 				notes = append(notes, "loaded at the next startup")
 			}
 			if s.Installed {
-				notes = append(notes, "from the leader")
+				notes = append(notes, "from the active controller")
 			}
 			row = []string{s.File, formatUint(s.Index), formatUint(s.Term), humanize.Size(s.Size),
 				fmt.Sprintf("%x", s.Voters), formatUint(uint64(s.Topics)), formatUint(uint64(s.Brokers)), s.Hash,
@@ -104,7 +104,7 @@ func newSnapshotVerify(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify DIR",
 		Short: "Check the snapshots for damage",
-		Long: `Run the checks of 'chronik raft verify' that concern raft/snapshots: each file's checksums, the
+		Long: `Run the checks of 'chronik wal verify' that concern raft/snapshots: each file's checksums, the
 metadata in it and its hash, and whether applying the Raft log to the older snapshot produces the
 newer one.
 
