@@ -17,6 +17,7 @@
 package raftdump
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -33,34 +34,36 @@ import (
 var (
 	// ErrUnknownPath means that the path contains no Raft state.
 	ErrUnknownPath = errors.New("not a chronik data directory or its raft/ subdirectory")
+	// ErrLocked means that a node is running on the directory.
+	ErrLocked = vfs.ErrLocked
 	// ErrNodeStarted means that a node started on the directory during the read, so the result may mix two states.
 	ErrNodeStarted = errors.New("a node started on the directory while it was being read")
 )
 
 // Options configures Open.
 type Options struct {
-	FS   vfs.FS
+	FS   vfs.FS // nil means the real file system
 	Path string // a data directory, its raft/, or a raft/ outside any data directory
 	Live bool   // the node may be running
 }
 
 // Dir is a directory that contains Raft state.
 type Dir struct {
-	FS vfs.FS
+	FS   vfs.FS
+	Path string // the raft/ directory
 	// Root is the enclosing data directory. If it is empty, the checks against the identity and the WAL are skipped.
-	Path string
-	Root string // the node may be running, so findings are confirmed by rereading
-	Live bool   // the node may be running: what changes between two looks is no finding
+	Root string
+	Live bool // the node may be running, so findings are confirmed by rereading
 
 	// Settings are the node's properties files. If they are nil, Membership looks for them in SettingsFS, or in FS.
 	Settings   *config.NodeFiles
 	SettingsFS vfs.FS
 }
 
-// Open identifies the Raft state at o.Path. It returns vfs.ErrLocked if a node is running on the directory and o.Live
+// Open identifies the Raft state at o.Path. It returns ErrLocked if a node is running on the directory and o.Live
 // is not set, ErrUnknownPath, or an I/O error.
 func Open(o Options) (*Dir, error) {
-	d := &Dir{FS: vfs.ReadOnly(o.FS, nil), Live: o.Live}
+	d := &Dir{FS: vfs.ReadOnly(cmp.Or(o.FS, vfs.OS), nil), Live: o.Live}
 	info, err := d.FS.Stat(o.Path)
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ const planFile = "plan.json"
 
 // ApplyOptions configures Apply.
 type ApplyOptions struct {
-	FS         vfs.FS
+	FS         vfs.FS // nil means the real file system
 	Dir        string
 	Repairs    string // see Location
 	AcceptLoss *int64 // the value of --accept-loss (LossUnknown for "unknown"), or nil
@@ -57,6 +57,7 @@ type session struct {
 
 // openSession locks the directory and reads the status of a repair. toChange is false for a dry run.
 func openSession(at Location, id string, toChange bool, now func() time.Time) (*session, error) {
+	at.FS = at.fileSystem()
 	lock, err := at.lock(toChange)
 	if err != nil {
 		return nil, err
@@ -70,7 +71,7 @@ func openSession(at Location, id string, toChange bool, now func() time.Time) (*
 	return s, nil
 }
 
-// Apply applies a plan, or continues an interrupted attempt to apply it. It returns vfs.ErrLocked, ErrStale,
+// Apply applies a plan, or continues an interrupted attempt to apply it. It returns ErrLocked, ErrStale,
 // ErrRefused, ErrNoSpace or an I/O error. After an error, the directory is either unchanged or partly changed. In the
 // second case, another Apply finishes the repair and Undo reverts it.
 func Apply(o ApplyOptions, p *Plan) (*Outcome, error) {
@@ -79,7 +80,7 @@ func Apply(o ApplyOptions, p *Plan) (*Outcome, error) {
 		return nil, err
 	}
 	s.plan = p
-	s.x.reads = withProgress(o.FS, p.bytesToRead(), o.Progress)
+	s.x.reads = withProgress(s.o.FS, p.bytesToRead(), o.Progress)
 	out, err := s.apply(o)
 	if err = errors.Join(err, s.lock.Close()); err != nil {
 		return nil, fmt.Errorf("apply %s to %s: %w", p.ID, o.Dir, err)
@@ -261,7 +262,7 @@ func (s *session) checkApplicable(o ApplyOptions) error {
 	if err := s.x.at.checkNotInterrupted(s.plan.ID); err != nil {
 		return err
 	}
-	id, err := directoryID(o.FS, o.Dir)
+	id, err := directoryID(s.o.FS, o.Dir)
 	if err != nil {
 		return err
 	}

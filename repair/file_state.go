@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -125,7 +126,7 @@ func (d *Draft) IncludeSHA256() { d.plan.alwaysSHA256 = true }
 func (o *Options) WithProgress(progress func(done, total int64)) Options {
 	counting := *o
 	if !o.location().isKafka() {
-		counting.FS = withProgress(o.FS, 0, progress)
+		counting.FS = withProgress(cmp.Or(o.FS, vfs.OS), 0, progress)
 	}
 	return counting
 }

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -19,17 +20,19 @@ import (
 
 // Location is a data directory of chronik or a log directory of Apache Kafka, and the place of its repairs.
 type Location struct {
-	FS  vfs.FS
+	FS  vfs.FS // nil means the real file system
 	Dir string
 	// Repairs holds the plans and backups of Apache Kafka's directory, which must not contain them: Kafka takes every
 	// subdirectory for a partition. The default is Dir.repairs.
 	Repairs string
 }
 
+func (l Location) fileSystem() vfs.FS { return cmp.Or(l.FS, vfs.OS) }
+
 // isKafka reports whether the directory is Apache Kafka's.
 func (l Location) isKafka() bool {
 	exists := func(name string) bool {
-		found, _ := vfs.Exists(l.FS, filepath.Join(l.Dir, name))
+		found, _ := vfs.Exists(l.fileSystem(), filepath.Join(l.Dir, name))
 		return found
 	}
 	return slices.ContainsFunc([]string{kafkadir.MetaFile, kafkadir.RecoveryPointsFile}, exists) &&
@@ -87,11 +90,11 @@ func (l Location) List() ([]datadir.Repair, error) {
 	if err := l.validate(); err != nil {
 		return nil, err
 	}
-	repairs, err := datadir.RepairsIn(l.FS, l.repairsDir())
+	repairs, err := datadir.RepairsIn(l.fileSystem(), l.repairsDir())
 	if err != nil || !l.isKafka() {
 		return repairs, err
 	}
-	blocked, err := vfs.Exists(l.FS, filepath.Join(l.Dir, datadir.UnfinishedDir))
+	blocked, err := vfs.Exists(l.fileSystem(), filepath.Join(l.Dir, datadir.UnfinishedDir))
 	if !blocked || slices.ContainsFunc(repairs, func(r datadir.Repair) bool { return r.State.InProgress() }) {
 		return repairs, err
 	}

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -272,9 +273,9 @@ func Decode(b []byte) (*Plan, error) {
 	return p, nil
 }
 
-// Load reads a plan file.
+// Load reads a plan file. A nil fsys means the real file system.
 func Load(fsys vfs.FS, name string) (*Plan, error) {
-	b, err := vfs.ReadFile(fsys, name, maxPlanFile)
+	b, err := vfs.ReadFile(cmp.Or(fsys, vfs.OS), name, maxPlanFile)
 	if err == nil {
 		b, err = textfile.DecodeAll(b)
 	}
@@ -288,8 +289,9 @@ func Load(fsys vfs.FS, name string) (*Plan, error) {
 	return p, nil
 }
 
-// Save writes the plan to a new file and fsyncs it. It fails if the file exists.
+// Save writes the plan to a new file and fsyncs it. It fails if the file exists. A nil fsys means the real file system.
 func (p *Plan) Save(fsys vfs.FS, name string) error {
+	fsys = cmp.Or(fsys, vfs.OS)
 	b, err := p.Encode()
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@
 package repair
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -30,6 +31,8 @@ import (
 
 // Errors that callers can test for. They are returned wrapped with the location and the next step.
 var (
+	// ErrLocked means that a node or an Apache Kafka broker is running on the directory.
+	ErrLocked = vfs.ErrLocked
 	// ErrStale means that the directory has changed since the plan was made or, for an undo, applied. Nothing was
 	// changed.
 	ErrStale = errors.New("the plan is stale")
@@ -49,7 +52,7 @@ var (
 
 // Options configures New.
 type Options struct {
-	FS      vfs.FS
+	FS      vfs.FS           // nil means the real file system
 	Dir     string           // the data directory
 	Repairs string           // see Location
 	Verb    string           // the command, such as "wal truncate"
@@ -137,9 +140,10 @@ func (d *Draft) RequireAcceptLoss(format string, args ...any) {
 // New runs a verb and returns its plan without changing the directory. It holds the directory lock, so that the plan's
 // inputs are exactly what the verb read.
 //
-// It returns vfs.ErrLocked, datadir.ErrRepairInterrupted, the error of the verb, ErrNothingToDo if the verb changed
+// It returns ErrLocked, datadir.ErrRepairInterrupted, the error of the verb, ErrNothingToDo if the verb changed
 // nothing, or ErrRefused if the plan would cause a new problem at startup.
 func New(o Options, verb func(*Draft) error) (*Plan, error) {
+	o.FS = cmp.Or(o.FS, vfs.OS)
 	lock, err := o.location().lock(false)
 	if err != nil {
 		return nil, err
@@ -166,7 +170,8 @@ func buildPlan(o Options, verb func(*Draft) error) (*Plan, error) {
 	if id, err := directoryID(o.FS, o.Dir); err != nil {
 		return nil, err
 	} else if id != nil {
-		d.DirID, d.plan.DirectoryID = *id, ident.Hex(*id)
+		d.DirID = *id
+		d.plan.DirectoryID = ident.Hex(*id)
 	}
 	if err := verb(d); err != nil {
 		return nil, fmt.Errorf("plan %s of %s: %w", o.Verb, o.Dir, err)

@@ -17,13 +17,13 @@ func (l Location) LoadApplied(id string) (*Plan, error) {
 		return nil, err
 	}
 	name := filepath.Join(l.repairsDir(), id, planFile)
-	if exists, err := vfs.Exists(l.FS, name); err != nil {
+	if exists, err := vfs.Exists(l.fileSystem(), name); err != nil {
 		return nil, err
 	} else if !exists {
 		return nil, fmt.Errorf("%s has no repair %s: %w; see %s", l.Dir, id, ErrUnknownRepair,
 			l.Command("repair status"))
 	}
-	return Load(l.FS, name)
+	return Load(l.fileSystem(), name)
 }
 
 // checkID returns ErrUnknownRepair if id does not have the form of a repair ID.

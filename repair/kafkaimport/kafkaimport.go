@@ -33,7 +33,7 @@ import (
 
 // Options configure Run.
 type Options struct {
-	FS           vfs.FS
+	FS           vfs.FS                  // nil means the real file system
 	Dirs         []string                // the log directories of the brokers and controllers
 	Out          string                  // the directory to create; its parent must exist
 	NodeID       int32                   // of the new node
@@ -144,6 +144,7 @@ func Preview(o Options) (*replay.Preview, error) {
 
 // planImport does the part of an import that only reads.
 func planImport(o Options, started time.Time) (*importer, error) {
+	o.FS = cmp.Or(o.FS, vfs.OS)
 	o.Out = filepath.Clean(o.Out)
 	im := &importer{Options: o, source: vfs.ReadOnly(o.FS, func(int) {}), now: started.UnixMilli(), report: &Report{
 		Sources: o.Dirs, Out: o.Out, Identity: newIdentity(o.NodeID), Partitions: []PartitionReport{},

@@ -29,7 +29,7 @@ import (
 
 // ClusterOptions configures ToCluster.
 type ClusterOptions struct {
-	FS      vfs.FS
+	FS      vfs.FS // nil means the real file system
 	Dir     string // a data directory on which no node is running
 	Address string // HOST:PORT of a broker in the target cluster
 	// Topics maps source topics to target names. An empty name keeps the source name. An empty map selects all topics
@@ -148,6 +148,7 @@ func ToCluster(ctx context.Context, o ClusterOptions) (*ClusterReport, error) {
 
 // openClusterReplay opens the source and connects to the target. The caller closes the target's client.
 func openClusterReplay(ctx context.Context, o ClusterOptions) (*clusterReplay, error) {
+	o.FS = cmp.Or(o.FS, vfs.OS)
 	r := &clusterReplay{o: o, byPart: map[logstate.Identity]*partitionQueue{}}
 	if r.o.Timeout == 0 {
 		r.o.Timeout = 2 * time.Minute

@@ -31,7 +31,7 @@ import (
 
 // DirOptions configures ToDir.
 type DirOptions struct {
-	FS          vfs.FS
+	FS          vfs.FS                  // nil means the real file system
 	Dir         string                  // a data directory on which no node is running
 	Out         string                  // the directory to create; its parent must exist
 	SkipDamaged bool                    // continue even if records are lost
@@ -145,6 +145,7 @@ func ToDir(o DirOptions) (*DirReport, error) {
 
 // newDirReplay prepares a replay. It returns ErrRefused if Out exists.
 func newDirReplay(o DirOptions) (*dirReplay, error) {
+	o.FS = cmp.Or(o.FS, vfs.OS)
 	o.Dir = filepath.Clean(o.Dir)
 	o.Out = filepath.Clean(o.Out)
 	if exists, err := vfs.Exists(o.FS, o.Out); err != nil {
