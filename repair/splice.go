@@ -6,7 +6,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/internal/vfs"
@@ -19,12 +20,13 @@ func (pb *planBuilder) spliceStep(ch vfs.Change) (s *Step, err error) {
 		return nil, err
 	}
 	// A segment is large, so its two versions are hashed at the same time.
-	var hashing sync.WaitGroup
-	var beforeErr error
-	hashing.Go(func() { s.Before, beforeErr = hashFile(pb.base, ch.Name, pb.plan.alwaysSHA256) })
+	var hashing errgroup.Group
+	hashing.Go(func() (err error) {
+		s.Before, err = hashFile(pb.base, ch.Name, pb.plan.alwaysSHA256)
+		return err
+	})
 	s.After, err = hashFile(pb.overlay, ch.Name, pb.plan.alwaysSHA256)
-	hashing.Wait()
-	if err = errors.Join(beforeErr, err); err != nil || *s.After == *s.Before {
+	if err = errors.Join(hashing.Wait(), err); err != nil || *s.After == *s.Before {
 		return nil, err
 	}
 	for _, e := range ch.Extents {

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"chronik.dev/chronik/broker/storage/finding"
 )
 
@@ -28,25 +30,25 @@ func (v *verifier) verifyPartitions(checks iter.Seq[*partitionCheck]) error {
 		}
 		return nil
 	}
-	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
-	workers := make(chan *partitionWorker, cap(slots))
+	var running errgroup.Group
+	running.SetLimit(runtime.GOMAXPROCS(0))
+	workers := make(chan *partitionWorker, runtime.GOMAXPROCS(0))
 	var stop atomic.Bool
 	go func() {
 		defer close(workers)
 		for p := range checks {
-			slots <- struct{}{}
 			if stop.Load() {
 				return
 			}
 			w := v.newWorker()
-			// Workers take slots and are queued in partition order, so the oldest unreported worker always holds a
-			// slot. Later workers that block on a full findings channel cannot starve it.
-			workers <- w
-			go func() {
+			// Workers are started and queued in partition order, so the oldest unreported worker has always been
+			// started. Later workers that block on a full findings channel cannot starve it.
+			running.Go(func() error {
 				w.err = w.v.verifyPartitionWithRetry(p)
 				close(w.findings)
-				<-slots
-			}()
+				return nil // the errors are collected in partition order
+			})
+			workers <- w
 		}
 	}()
 	var err error

@@ -9,6 +9,7 @@ package kafkaimport
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,6 +20,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
@@ -334,21 +337,15 @@ func (im *importer) addProgress(bytes int64) {
 
 // inParallel calls fn for the numbers below n on a few goroutines, and stops at the first error.
 func inParallel(n int, fn func(i int) error) error {
-	var next atomic.Int64
-	var failure atomic.Pointer[error]
-	var workers sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), 4) {
-		workers.Go(func() {
-			for i := next.Add(1) - 1; i < int64(n) && failure.Load() == nil; i = next.Add(1) - 1 {
-				if err := fn(int(i)); err != nil {
-					failure.CompareAndSwap(nil, &err)
-				}
+	workers, ctx := errgroup.WithContext(context.Background())
+	workers.SetLimit(min(runtime.GOMAXPROCS(0), 4))
+	for i := range n {
+		workers.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err // Wait returns the error that has canceled ctx
 			}
+			return fn(i)
 		})
 	}
-	workers.Wait()
-	if err := failure.Load(); err != nil {
-		return *err
-	}
-	return nil
+	return workers.Wait()
 }

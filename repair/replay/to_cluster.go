@@ -10,12 +10,12 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -417,36 +417,25 @@ const readers = 8
 // readSource passes the remaining batches to the sender. It reads all partition files before the WAL, so that the
 // batches of each partition stay in order.
 func (r *clusterReplay) readSource(ctx context.Context, in chan<- *pendingBatch) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	work := make(chan *partitionQueue)
-	var wg sync.WaitGroup
-	for range readers {
-		wg.Go(func() {
-			for l := range work {
-				// Losses are ignored here, because scanSource has already reported them.
-				err := r.s.readFiles(l.src, max(l.state.Next, l.src.LogStart), func(h *batch.Header, raw []byte) error {
-					return enqueueBatch(ctx, in, l, h, raw)
-				}, func(Loss) {})
-				if err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
 	// Copy the start offsets before any batch is queued, because the sender advances Next concurrently.
 	starts := make(map[*partitionQueue]int64, len(r.queues))
 	for _, l := range r.queues {
 		starts[l] = l.state.Next
 	}
+	workers, workersCtx := errgroup.WithContext(ctx)
+	workers.SetLimit(readers)
 	for _, l := range r.queues {
-		if starts[l] < l.src.Files.End {
-			work <- l
+		if starts[l] >= l.src.Files.End {
+			continue
 		}
+		workers.Go(func() error {
+			// Losses are ignored here, because scanSource has already reported them.
+			return r.s.readFiles(l.src, max(starts[l], l.src.LogStart), func(h *batch.Header, raw []byte) error {
+				return enqueueBatch(workersCtx, in, l, h, raw)
+			}, func(Loss) {})
+		})
 	}
-	close(work)
-	wg.Wait()
-	if err := context.Cause(ctx); err != nil {
+	if err := cmp.Or(workers.Wait(), ctx.Err()); err != nil {
 		return err
 	}
 	var read []*sourcePartition
