@@ -171,7 +171,8 @@ func (c *comparer) compareEntries() {
 				c.countWithTerm(index, e.Term) == 1 && c.isCommitted(index) {
 				c.superseded[i], has[i] = true, ""
 				c.Notes = append(c.Notes,
-					fmt.Sprintf("%s has uncommitted entries from index %d onward; the active controller will replace them",
+					fmt.Sprintf("%s has uncommitted entries from index %d onward; the active controller will "+
+						"replace them",
 						c.Members[i].Path, index))
 			}
 		}
@@ -320,7 +321,8 @@ func (c *comparer) chooseSuspect(why string) {
 	}
 	if intact := c.findOverruled(); intact >= 0 {
 		d.Explanation = fmt.Sprintf("%s is intact: the members that differ from it have elected an active controller "+
-			"without metadata that it had committed, so at least one of them was restored from an earlier state; see %s",
+			"without metadata that it had committed, so at least one of them was restored from an earlier "+
+			"state; see %s",
 			c.Members[intact].Path, c.Members[intact].dir.command("doctor"))
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -98,7 +99,7 @@ func TestCausesAreComplete(t *testing.T) {
 		t.Errorf("a damaged batch without offsets is %s", causes[i].code)
 	}
 	lost := finding.Finding{
-		Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal", Next: "a command",
+		Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal", Next: advice.Command("version"),
 	}
 	for remedy, want := range map[finding.Remedy]string{
 		finding.Examine: "segment-lost", finding.Rename: "renamed", finding.Restart: "journal-mended",
