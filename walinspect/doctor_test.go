@@ -99,7 +99,8 @@ func TestCausesAreComplete(t *testing.T) {
 		t.Errorf("a damaged batch without offsets is %s", causes[i].code)
 	}
 	lost := finding.Finding{
-		Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal", Next: advice.Command("version"),
+		Code: finding.SegmentMissing, Verdict: finding.Corrupt, File: "wal/00000000000000000001.wal",
+		Next: advice.Command("version"),
 	}
 	for remedy, want := range map[finding.Remedy]string{
 		finding.Examine: "segment-lost", finding.Rename: "renamed", finding.Restart: "journal-mended",

@@ -98,10 +98,7 @@ Exit codes:
   chronik wal replay ./chronik-data --to 127.0.0.1:9092 --prefix restored. --create
   chronik wal replay ./chronik-data --to 127.0.0.1:9092 --topic orders=orders-2 --rate 20`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			o.realRun = invocation(cmd)
-			return o.run(a, cmd, args)
-		},
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(a, cmd, args) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.toDir, "to-dir", "", "new data `directory` to create")
@@ -132,6 +129,7 @@ Exit codes:
 
 // run selects the kind of replay by the target and by what the directories are.
 func (o *walReplayOptions) run(a *output.App, cmd *cobra.Command, dirs []string) error {
+	o.realRun = invocation(cmd)
 	kafka := slices.ContainsFunc(dirs, func(dir string) bool { return kafkadir.IsLogDir(vfs.OS, dir) })
 	switch {
 	case kafka && o.to != "":
