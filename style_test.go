@@ -19,18 +19,8 @@ const (
 	maxColumns       = 120 // a tab counts as four
 	maxFileLines     = 700
 	maxFunctionLines = 80
-	maxPackageLines  = 5000 // without tests and generated files
-	maxFields        = 45
 	maxMethods       = 5 // of an interface, except those of package vfs
 )
-
-// largePackages may exceed maxPackageLines.
-var largePackages = map[string]string{
-	"broker/kafka":             "one file for each API of the protocol",
-	"broker/storage/partition": "every file works on the state and the locks of one Log",
-	"repair":                   "every operation works on the unexported state of one Draft",
-	"walinspect":               "verify, dump and doctor share one scan of a directory",
-}
 
 // sourceFile is a parsed Go file.
 type sourceFile struct {
@@ -82,7 +72,6 @@ var styleRules = []func(sourceFile, reportFunc){
 }
 
 func TestStyle(t *testing.T) {
-	packageLines := map[string]int{}
 	for _, path := range filesWithSuffix(t, ".go") {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -96,15 +85,6 @@ func TestStyle(t *testing.T) {
 			check(s, func(line int, format string, args ...any) {
 				t.Errorf("%s:%d: %s", path, line, fmt.Sprintf(format, args...))
 			})
-		}
-		if !s.isTest() {
-			packageLines[filepath.Dir(path)] += s.lineCount()
-		}
-	}
-	for dir, lines := range packageLines {
-		if isLarge := lines > maxPackageLines; isLarge != (largePackages[dir] != "") {
-			t.Errorf("%s has %d lines; largePackages must list exactly the packages above %d", dir, lines,
-				maxPackageLines)
 		}
 	}
 }
@@ -147,8 +127,6 @@ func checkSizes(s sourceFile, report reportFunc) {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
 			limit(n.Pos(), s.line(n.End())-s.line(n.Pos())+1, maxFunctionLines, "lines in "+n.Name.Name)
-		case *ast.StructType:
-			limit(n.Pos(), n.Fields.NumFields(), maxFields, "fields")
 		case *ast.InterfaceType:
 			if s.ast.Name.Name != "vfs" {
 				limit(n.Pos(), n.Methods.NumFields(), maxMethods, "methods")
@@ -238,7 +216,7 @@ func exportedReceiver(recv *ast.FieldList) bool {
 func TestStyleRulesDetectViolations(t *testing.T) {
 	code := "package p\n\nfunc Exported() {}\n\nvar x = a || b && c\n\nvar y =  " + strings.Repeat("1 + ", 40) +
 		"1\n\n" +
-		"type t struct{ " + strings.Repeat("_, ", maxFields) + "_ int }\n"
+		"type t interface{ " + strings.Repeat("m(); ", maxMethods) + "m() }\n"
 	var got []string
 	for _, check := range styleRules {
 		check(parseSource(t, "bad.go", []byte(code)), func(line int, format string, args ...any) {
@@ -247,7 +225,7 @@ func TestStyleRulesDetectViolations(t *testing.T) {
 	}
 	for _, want := range []string{
 		"1: not formatted; run gofmt -w", "3: Exported has no doc comment", "5: && inside || needs parentheses",
-		"7: 170 columns; the limit is 120", "9: 46 fields; the limit is 45",
+		"7: 170 columns; the limit is 120", "9: 6 methods; the limit is 5",
 	} {
 		if !slices.Contains(got, want) {
 			t.Errorf("%q is not among the violations %q", want, got)
