@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/logdir"
-	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 )
 
@@ -29,7 +28,7 @@ func (l *Log) writeTxnIndex(s *flushStep) error {
 }
 
 func (l *Log) extendTxnIndex(s *flushStep) (err error) {
-	if l.txnIndexes == nil {
+	if l.segments.txnIndexes == nil {
 		return logdir.ErrTxnIndexStale
 	}
 	base := s.active.BaseOffset()
@@ -38,7 +37,7 @@ func (l *Log) extendTxnIndex(s *flushStep) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	at := l.txnIndexes[base].Size
+	at := l.segments.txnIndexes[base].Size
 	// A file that is shorter than recorded has lost entries. Writing at the recorded size would leave a hole in it.
 	if size, err := f.Size(); err != nil || size < at {
 		return cmp.Or(err, logdir.ErrTxnIndexStale)
@@ -54,7 +53,7 @@ func (l *Log) extendTxnIndex(s *flushStep) (err error) {
 func (l *Log) checksumTxnIndex(s *flushStep) {
 	if len(s.aborted) > 0 {
 		base := s.active.BaseOffset()
-		l.sums.Add(segment.TxnIndex, base, l.txnIndexes[base].Size, segment.EncodeAbortedTxns(s.aborted))
+		l.sums.Add(segment.TxnIndex, base, l.segments.txnIndexes[base].Size, segment.EncodeAbortedTxns(s.aborted))
 	}
 }
 
@@ -64,16 +63,18 @@ func (l *Log) txnIndexWrittenLocked(s *flushStep) {
 	if len(s.aborted) == 0 {
 		return
 	}
-	index, added := l.txnIndexes[s.active.BaseOffset()], logdir.DescribeTxnIndex(s.aborted)
-	index.Size, index.LastMarker = index.Size+added.Size, added.LastMarker
-	l.txnIndexes[s.active.BaseOffset()] = index
+	added := logdir.DescribeTxnIndex(s.aborted)
+	index := l.segments.txnIndexes[s.active.BaseOffset()]
+	index.Size += added.Size
+	index.LastMarker = added.LastMarker
+	l.segments.txnIndexes[s.active.BaseOffset()] = index
 	l.producers.DropAborted(s.end)
 }
 
 // Rewrites counts how often batches of the log were replaced or truncated. The cleaner removes an aborted transaction
 // from the .txnindex together with its records, so a list from Aborted may not describe batches that were read earlier.
 // The caller therefore compares the count before Read or Extent with the count after Aborted.
-func (l *Log) Rewrites() int64 { return l.rewrites.Load() }
+func (l *Log) Rewrites() int64 { return l.segments.rewrites.Load() }
 
 // Aborted returns the aborted transactions that have records in [from, upTo), for a read_committed consumer. upTo is
 // at most the last stable offset. The list is complete, or there is an error: ErrOffsetOutOfRange if retention has
@@ -106,7 +107,7 @@ func (l *Log) collectAborted(from, upTo int64) ([]segment.AbortedTxn, error) {
 	l.mu.Lock()
 	// Memory is read before the files, because a concurrent flush moves entries from memory to the files.
 	out := l.producers.Aborted(math.MaxInt64)
-	segs, verified := l.segments, l.txnIndexes != nil
+	segs, verified := l.segments.all, l.segments.txnIndexes != nil
 	l.mu.Unlock()
 	switch {
 	case from < segs[0].BaseOffset():
@@ -116,7 +117,7 @@ func (l *Log) collectAborted(from, upTo int64) ([]segment.AbortedTxn, error) {
 	}
 	for _, s := range segs[findSegment(segs, from):] {
 		l.mu.Lock()
-		index := l.txnIndexes[s.BaseOffset()]
+		index := l.segments.txnIndexes[s.BaseOffset()]
 		l.mu.Unlock()
 		// An incomplete list would expose aborted records to a read_committed consumer, so the request fails instead.
 		if index.Unknown {
@@ -141,33 +142,12 @@ func (l *Log) collectAborted(from, upTo int64) ([]segment.AbortedTxn, error) {
 	return out, l.Err()
 }
 
-// invalidateTxnIndexesLocked forces the .txnindex files to be verified before their next use. It is called after a
-// truncation. The caller also holds ioMu and filesMu.
-func (l *Log) invalidateTxnIndexesLocked() {
-	l.txnIndexes = nil
-	l.rewrites.Add(1)
-}
-
-// replaceTxnIndexLocked records the aborted transactions of a segment that the cleaner has replaced. The caller also
-// holds ioMu and filesMu.
-func (l *Log) replaceTxnIndexLocked(r logstate.Replacement, aborted []segment.AbortedTxn) {
-	for _, base := range r.Merged {
-		delete(l.txnIndexes, base)
-	}
-	if l.txnIndexes != nil {
-		l.txnIndexes[r.Base] = logdir.DescribeTxnIndex(aborted)
-	}
-	l.rewrites.Add(1)
-}
-
 // rebuildTxnIndexes verifies the .txnindex files of an open log, rebuilds those that are wrong, and reloads what the
 // log knows about them. The caller holds ioMu.
 func (l *Log) rebuildTxnIndexes() error {
 	l.mu.Lock()
 	d := &logdir.DerivedFiles{FS: l.env.FS, Dir: l.dir, Sums: &l.sums, UnindexedFrom: l.flushedEnd, End: l.flushedEnd}
-	for _, s := range l.segments {
-		d.Segments = append(d.Segments, segmentStateOf(s))
-	}
+	d.Segments = l.segments.states()
 	failed := l.failure
 	l.mu.Unlock()
 	if failed != nil && !errors.Is(failed, ErrClosed) {
@@ -187,6 +167,7 @@ func (l *Log) rebuildTxnIndexes() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.txnIndexes, l.dirty = indexes, l.dirty || len(d.Rebuilt) > 0
+	l.segments.txnIndexes = indexes
+	l.segments.dirty = l.segments.dirty || len(d.Rebuilt) > 0
 	return nil
 }

@@ -109,7 +109,7 @@ func (l *Log) append(records []byte, info AppendInfo, done func(Appended, error)
 		w.clientBytes = len(records)
 	}
 	l.appendToTailLocked(frames[:0], batches, cfg, info, now, w)
-	observer := l.observer
+	observer := l.waiters.observer
 	l.mu.Unlock()
 	if observer != nil {
 		observer.Appended()
@@ -274,7 +274,7 @@ func (l *Log) checkAppendLocked(batches []incomingBatch, info AppendInfo) (*logs
 		}
 		// A control batch has no sequence number. It is fenced by its producer epoch and coordinator epoch instead.
 		if h.IsControl() {
-			if err := l.checkMarkerLocked(&batches[i], info.Marker); err != nil {
+			if err := l.producers.checkMarker(&batches[i], info.Marker); err != nil {
 				return nil, fmt.Errorf("append to %s: %w", l.name, err)
 			}
 			continue
@@ -327,7 +327,7 @@ func (l *Log) completeDuplicateLocked(w *pendingWrite, e logstate.BatchEntry, lo
 		w.result.LogStart = l.logStart
 		return completions{{w.done, w.result, nil}}
 	}
-	waiting := l.waitListLocked(local)
+	waiting := l.queueLocked(local)
 	// The list must stay ordered by end offset, and later appends may already be waiting in it.
 	at := len(*waiting)
 	for at > 0 && (*waiting)[at-1].end > w.end {
@@ -344,11 +344,14 @@ func (l *Log) appendToTailLocked(
 ) {
 	l.beginEpochLocked(info.LeaderEpoch)
 	// A rollback restores this state if the WAL rejects the frames.
-	w.extendsLog, w.base, w.prevActive = true, l.logEnd, l.active
+	w.extendsLog = true
+	w.base = l.logEnd
+	w.prevActive = l.tail.active
 	w.result.Base = l.logEnd
 	// The WAL rejected the frames that create the partition, and replay needs them before the first batch.
 	if l.resendOpened {
-		l.resendOpened, w.hasOpened = false, true
+		l.resendOpened = false
+		w.hasOpened = true
 		frames = l.openedFramesLocked(frames)
 	}
 	if cfg.LogAppendTime {
@@ -362,12 +365,12 @@ func (l *Log) appendToTailLocked(
 		h := &batches[i].Header
 		// Adding a batch to the current file rewrites its partial last block, so the WAL must have a copy of that block
 		// first. A roll makes the copy unnecessary.
-		if l.active.mustRoll(h, l.logEnd, cfg) {
+		if l.tail.active.mustRoll(h, l.logEnd, cfg) {
 			frames = append(frames, l.beginRollLocked(cfg, w))
 		} else if l.tailBlock != nil {
 			frames = append(frames, l.takeTailBlockLocked(w))
 		}
-		raw, c := l.copyToTailLocked(batches[i].raw)
+		raw, c := l.tail.copyBatch(l.env.Pool, batches[i].raw)
 		// The batch CRC covers neither the base offset nor the leader epoch, so both can be set without recomputing it.
 		batch.SetBaseOffset(raw, l.logEnd)
 		batch.SetLeaderEpoch(raw, l.leaderEpoch)
@@ -378,8 +381,9 @@ func (l *Log) appendToTailLocked(
 		frames = append(frames, l.advanceEndLocked(c, raw, h, now, w))
 	}
 	frames[len(frames)-1].DeferCommit = info.Commits
-	w.result.Last, w.end = l.logEnd-1, l.logEnd
-	waiting := l.waitListLocked(info.Local)
+	w.result.Last = l.logEnd - 1
+	w.end = l.logEnd
+	waiting := l.queueLocked(info.Local)
 	*waiting = append(*waiting, w)
 	l.submitLocked(frames, w)
 }
@@ -392,7 +396,7 @@ func (l *Log) advanceEndLocked(c *chunk, raw []byte, h *batch.Header, now int64,
 	c.batches = append(c.batches, batchSpan{
 		base: base, last: last, maxTime: h.MaxTimestamp, from: len(c.buf) - len(raw), to: len(c.buf),
 	})
-	l.active.addBatch(int64(len(raw)), h)
+	l.tail.active.addBatch(int64(len(raw)), h)
 	// The producer state includes the batch before it is durable, so that a pipelined request passes the sequence check
 	// and a retry is recognized as a duplicate.
 	l.producers.Add(h, raw, base, now, l.syncedEnd)
@@ -406,8 +410,7 @@ func (l *Log) advanceEndLocked(c *chunk, raw []byte, h *batch.Header, now int64,
 func (l *Log) beginRollLocked(cfg *logstate.Config, w *pendingWrite) wal.Frame {
 	// The producer snapshot is taken now, because later appends will have changed the state when the flusher writes it.
 	r := pendingRoll{base: l.logEnd, index: cfg.IndexConfig(), snapshot: l.producers.Snapshot(l.logEnd), write: w}
-	l.pendingRolls = append(l.pendingRolls, r)
-	l.active = activeSegment{base: l.logEnd, firstTimestamp: -1, index: r.index}
+	l.tail.beginRoll(r)
 	if l.tailBlock != nil {
 		// The next bytes go to a new file, so the old last block is not rewritten and needs no frame.
 		w.tailBlock, l.tailBlock = l.tailBlock, nil

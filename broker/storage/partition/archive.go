@@ -92,7 +92,7 @@ func (l *Log) ArchiveState() ArchiveState {
 		Epochs: slices.Clone(l.keptEpochsLocked()), LeaderEpoch: l.leaderEpoch, IsLeader: l.isLeaderLocked(),
 	}
 	// A log that is in its first epoch and its first segment is neither a copy nor compacted.
-	if l.Config().Compact && (l.leaderEpoch > 0 || l.active.base > 0) {
+	if l.Config().Compact && (l.leaderEpoch > 0 || l.tail.active.base > 0) {
 		s.CleanedUpTo = l.logEnd
 	}
 	return s
@@ -103,8 +103,8 @@ func (l *Log) ArchiveState() ArchiveState {
 func (l *Log) ClosedEnd() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := findSegment(l.segments, l.highWatermark); i > 0 {
-		return l.segments[i].BaseOffset()
+	if i := findSegment(l.segments.all, l.highWatermark); i > 0 {
+		return l.segments.all[i].BaseOffset()
 	}
 	return 0
 }

@@ -42,19 +42,12 @@ func (l *Log) BytesAfterSegment(offset int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var n int64
-	for _, s := range l.segments {
+	for _, s := range l.segments.all {
 		if s.BaseOffset() > offset {
 			n += s.Size()
 		}
 	}
 	// A batch that is still in memory may belong to a segment that has no file yet, so every one that ends after offset
 	// counts.
-	for _, c := range l.tail {
-		for _, b := range c.batches[c.flushed:] {
-			if b.last > offset {
-				n += int64(b.to - b.from)
-			}
-		}
-	}
-	return n
+	return n + l.tail.unflushedBytes(offset)
 }

@@ -18,6 +18,40 @@ type stagedAppend struct {
 	submitted bool // the WAL has it
 }
 
+// staging is the queue of the latest appends of a log, which wait for the BulkWriter. They leave it in order, so that
+// the WAL receives them in offset order. It is guarded by Log.mu.
+type staging struct {
+	appends []*stagedAppend
+	claimed int // how many of them the BulkWriter has claimed for its current round
+}
+
+func (q *staging) isEmpty() bool { return len(q.appends) == 0 }
+
+// add queues an append, and reports whether it is the only one that the BulkWriter has not claimed.
+func (q *staging) add(s *stagedAppend) (isFirst bool) {
+	q.appends = append(q.appends, s)
+	return len(q.appends) == q.claimed+1
+}
+
+// claim returns the appends that the BulkWriter has not claimed before.
+func (q *staging) claim() []*stagedAppend {
+	appends := slices.Clone(q.appends[q.claimed:])
+	q.claimed = len(q.appends)
+	return appends
+}
+
+// popReady removes and returns the oldest append if it is ready, and otherwise returns nil.
+func (q *staging) popReady() *stagedAppend {
+	if q.isEmpty() || !q.appends[0].ready {
+		return nil
+	}
+	s := q.appends[0]
+	q.appends[0] = nil
+	q.appends = q.appends[1:]
+	q.claimed = max(q.claimed-1, 0)
+	return s
+}
+
 // submitLocked submits an append to the WAL, or stages it for the BulkWriter.
 func (l *Log) submitLocked(frames []wal.Frame, w *pendingWrite) {
 	bulk := l.env.BulkWriter
@@ -32,7 +66,7 @@ func (l *Log) submitLocked(frames []wal.Frame, w *pendingWrite) {
 		}
 	}
 	// Once one append is staged, all later ones are too, so that the WAL receives them in offset order.
-	stage := len(l.staged) > 0
+	stage := !l.staging.isEmpty()
 	if !stage {
 		stage, w.bulkBytes = bulk.shouldStage(size)
 	}
@@ -42,20 +76,22 @@ func (l *Log) submitLocked(frames []wal.Frame, w *pendingWrite) {
 	}
 	// The append has no LSN yet. The flusher performs a roll once the LSN of its write has completed, so the maximum
 	// LSN makes a roll in this append wait.
-	w.log, w.generation, w.lsn = l, l.generation, math.MaxUint64
+	w.log = l
+	w.generation = l.generation
+	w.lsn = math.MaxUint64
 	// The staged append outlives this call, and the caller's slice may be backed by a local array.
 	frames = slices.Clone(frames)
 	frames[len(frames)-1].DeferCommit = false // the caller's Commit will not cover these frames
-	l.staged = append(l.staged, &stagedAppend{frames: frames, write: w, size: size})
+	isFirst := l.staging.add(&stagedAppend{frames: frames, write: w, size: size})
 	// A closed BulkWriter runs no further round, so the append would never complete if it stayed staged.
-	if !bulk.addLog(l, len(l.staged) == l.stagedTaken+1) {
+	if !bulk.addLog(l, isFirst) {
 		l.unstageLocked()
 	}
 }
 
 // unstageLocked submits all staged appends to the WAL without waiting for the BulkWriter.
 func (l *Log) unstageLocked() {
-	for _, s := range l.staged {
+	for _, s := range l.staging.appends {
 		s.ready = true
 	}
 	l.submitReadyLocked()
@@ -63,10 +99,7 @@ func (l *Log) unstageLocked() {
 
 // submitReadyLocked submits the leading staged appends that are ready, in order.
 func (l *Log) submitReadyLocked() {
-	for len(l.staged) > 0 && l.staged[0].ready {
-		s := l.staged[0]
-		l.staged[0], l.staged = nil, l.staged[1:]
-		l.stagedTaken = max(l.stagedTaken-1, 0)
+	for s := l.staging.popReady(); s != nil; s = l.staging.popReady() {
 		s.submitted = true
 		// The BulkWriter delays its next round until the WAL has fsynced these bytes.
 		if s.size > 0 {
@@ -81,8 +114,7 @@ func (l *Log) submitReadyLocked() {
 // writes are not allowed, it sends them to the WAL instead and returns nil.
 func (l *Log) takeStaged(minBytes int, allowed bool) *bulkWrite {
 	l.mu.Lock()
-	appends := slices.Clone(l.staged[l.stagedTaken:])
-	l.stagedTaken = len(l.staged)
+	appends := l.staging.claim()
 	l.mu.Unlock()
 	if len(appends) == 0 {
 		return nil

@@ -116,7 +116,7 @@ func (w *bulkWrite) locate() bool {
 	// The Opened frame must be durable first, because replay does not know the partition without it. So must the
 	// TailBlock frame, which saves the partial block that this write rewrites. If a roll is pending, the batches may
 	// belong to a file that does not exist yet.
-	if l.failure != nil || !l.openedSynced || len(l.pendingRolls) > 0 || l.tailBlock != nil ||
+	if l.failure != nil || !l.openedSynced || len(l.tail.rolls) > 0 || l.tailBlock != nil ||
 		l.tailBlockLSN > l.completedLSN {
 		return false
 	}
@@ -128,11 +128,11 @@ func (w *bulkWrite) locate() bool {
 		}
 	}
 	first, end := w.appends[0].write.base, w.appends[len(w.appends)-1].write.end
-	w.active = l.segments[len(l.segments)-1]
+	w.active = l.segments.last()
 	w.pos = w.active.Size()
 	precedingBytes, remaining := append(make([][]byte, 0, 32), l.lastBlock), w.bytes
 	var parts []chunkRange
-	for _, c := range l.tail {
+	for _, c := range l.tail.chunks {
 		// This chunk follows a roll, which the check of pendingRolls above should have excluded.
 		if c.segment != w.active.BaseOffset() {
 			break

@@ -109,7 +109,7 @@ func TestPlacedDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	intact = intact[:l.segments[0].Size()]
+	intact = intact[:l.segments.all[0].Size()]
 	first := len(intact) / 3
 	for at := 0; at < len(intact); at += 13 {
 		bad := slices.Clone(intact)
@@ -283,11 +283,11 @@ func TestPlacedRoom(t *testing.T) {
 	preallocated := func() int64 {
 		t.Helper()
 		err := l.Flush()
-		size, other := l.segments[0].FileSize()
+		size, other := l.segments.all[0].FileSize()
 		if err != nil || other != nil {
 			t.Fatal(err, other)
 		}
-		return size - l.segments[0].Size()
+		return size - l.segments.all[0].Size()
 	}
 	bulkWrite := func() {
 		for before := r.env.BulkWriter.TotalBytes(); r.env.BulkWriter.TotalBytes() == before; {
@@ -334,7 +334,8 @@ func TestRoomIsNotSaved(t *testing.T) {
 	}
 	withRoom := func(b []byte) []byte { return append(b, make([]byte, 16*logstate.BlockSize-len(b))...) }
 	for name, content := range map[string][]byte{
-		name: slices.Concat(known[:l.segments[0].Size()], unacknowledged), l.path(logdir.LogName(50)): unacknowledged,
+		name:                       slices.Concat(known[:l.segments.all[0].Size()], unacknowledged),
+		l.path(logdir.LogName(50)): unacknowledged,
 		l.path(logdir.LogName(60)): nil,
 	} {
 		if err := vfs.WriteFile(r.fs, name, withRoom(slices.Clone(content))); err != nil {

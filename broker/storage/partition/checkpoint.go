@@ -3,7 +3,6 @@ package partition
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -99,26 +98,27 @@ func (l *Log) Checkpoint(walSynced wal.LSN) (st logstate.State, ok bool, err err
 	if !l.isFlushedTo(st.End, completed) {
 		return l.previousState()
 	}
-	l.dropSegmentsBelow(l.releaseKeptRecords(st.LogStart))
+	keptStart := l.releaseKeptRecords(st.LogStart)
+	l.mu.Lock()
+	l.segments.dropBelow(keptStart)
+	l.mu.Unlock()
 	if err := l.writeDerivedFiles(); err != nil {
 		st, ok, _ := l.previousState()
 		return st, ok, fmt.Errorf("checkpoint %s: %w", l.name, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.segments {
-		st.Segments = append(st.Segments, segmentStateOf(s))
-	}
+	st.Segments = append(st.Segments, l.segments.states()...)
 	// The WAL may recycle the frames of the flushed batches after this checkpoint, so their last block needs a new
 	// copy.
-	if l.dirty {
+	if l.segments.dirty {
 		l.prepareTailBlockLocked()
 	}
-	l.dirty = false
-	// Only the segments removed so far are absent from this State. Checkpointed must not delete any that are removed
-	// later.
-	l.numDeletable = len(l.removed)
-	l.checkpointed, l.checkpointedLSN, l.checkpointDurable, l.segmentsRewritten = st, completed, false, false
+	l.segments.beginCheckpoint()
+	l.checkpointed = st
+	l.checkpointedLSN = completed
+	l.checkpointDurable = false
+	l.segmentsRewritten = false
 	return st, true, nil
 }
 
@@ -126,7 +126,8 @@ func (l *Log) Checkpoint(walSynced wal.LSN) (st logstate.State, ok bool, err err
 // space of the active file. The caller holds ioMu.
 func (l *Log) writeDerivedFiles() error {
 	l.mu.Lock()
-	active, dirty := l.segments[len(l.segments)-1], l.dirty
+	active := l.segments.last()
+	dirty := l.segments.dirty
 	l.mu.Unlock()
 	if dirty {
 		if err := errors.Join(active.ReleasePreallocation(), active.WriteIndexes()); err != nil {
@@ -145,7 +146,7 @@ func (l *Log) resendOpenedLocked() {
 	}
 	l.resendOpened = false
 	l.enqueueLocked(l.openedFramesLocked(nil), &pendingWrite{
-		hasOpened: true, extendsLog: true, base: l.logEnd, prevActive: l.active,
+		hasOpened: true, extendsLog: true, base: l.logEnd, prevActive: l.tail.active,
 	})
 	l.openedLSN = l.enqueuedLSN - 1
 }
@@ -154,27 +155,27 @@ func (l *Log) resendOpenedLocked() {
 func (l *Log) isFlushedTo(end int64, lsn wal.LSN) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.flushedEnd == end && (len(l.pendingRolls) == 0 || l.pendingRolls[0].base > end ||
-		l.pendingRolls[0].write.lsn > lsn)
+	roll, isPending := l.tail.nextRoll()
+	return l.flushedEnd == end && (!isPending || roll.base > end || roll.write.lsn > lsn)
 }
 
 // prepareTailBlockLocked prepares the TailBlock frame. The frame must be durable before the partial last block is
 // written again, because a torn write of that block would destroy checkpointed records that the WAL no longer has.
 func (l *Log) prepareTailBlockLocked() {
 	l.tailBlock = nil
-	size := l.segments[len(l.segments)-1].Size()
+	size := l.segments.last().Size()
 	// If the file ends at a block boundary, the next write touches no existing bytes.
 	if size%logstate.BlockSize == 0 || len(l.lastBlock) == 0 {
 		return
 	}
-	base := l.segments[len(l.segments)-1].BaseOffset()
+	base := l.segments.last().BaseOffset()
 	t := logstate.TailBlock{Base: base, Pos: size - int64(len(l.lastBlock)), Bytes: l.lastBlock}
 	l.tailBlock, l.tailBlockBase = t.Marshal(), base
 	if l.logEnd == l.flushedEnd || l.failure != nil {
 		// No batch is waiting to be flushed, so the frame can be submitted with the next append.
 		return
 	}
-	if len(l.pendingRolls) > 0 && l.pendingRolls[0].base == l.flushedEnd {
+	if roll, ok := l.tail.nextRoll(); ok && roll.base == l.flushedEnd {
 		l.tailBlock = nil // the next bytes go to a new file
 		return
 	}
@@ -206,9 +207,7 @@ func (l *Log) Checkpointed() error {
 	// A ParkedLSN other than 0 means that the partition is offline.
 	l.checkpointDurable = l.checkpointed.LSN > 0 && l.checkpointed.ParkedLSN == 0
 	l.mu.Lock()
-	obsolete := slices.Clone(l.removed[:l.numDeletable])
-	l.removed = slices.Delete(l.removed, 0, l.numDeletable)
-	l.numDeletable = 0
+	obsolete := l.segments.takeDeletable()
 	l.mu.Unlock()
 	if len(obsolete) == 0 && !l.staleSums {
 		return nil
@@ -224,12 +223,8 @@ func (l *Log) Checkpointed() error {
 		}
 		errs = append(errs, logdir.RemoveSegment(l.env.FS, l.dir, s.base))
 	}
-	inLog := map[int64]bool{}
 	l.mu.Lock()
-	for _, s := range l.segments {
-		inLog[s.BaseOffset()] = true
-	}
-	maps.DeleteFunc(l.txnIndexes, func(base int64, _ logdir.TxnIndex) bool { return !inLog[base] })
+	inLog := l.segments.pruneTxnIndexes()
 	l.mu.Unlock()
 	errs = append(errs, l.sums.Compact(func(k segment.Kind, base int64) bool { return !k.PerSegment() || inLog[base] }))
 	return errors.Join(errs...)

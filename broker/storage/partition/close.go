@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
-	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -40,8 +38,10 @@ func (l *Log) Close() error {
 	l.shutDown(fmt.Errorf("%s: %w", l.name, ErrClosed))
 	if err == nil {
 		l.mu.Lock()
-		active, at, producers := l.segments[len(l.segments)-1], l.logEnd, l.producers.Snapshot(l.logEnd)
-		l.dirty = true
+		active := l.segments.last()
+		at := l.logEnd
+		producers := l.producers.Snapshot(at)
+		l.segments.dirty = true
 		l.mu.Unlock()
 		err = errors.Join(active.Seal(), logdir.WriteSnapshot(l.env.FS, l.dir, at, producers), l.writeEpochFile(at))
 	}
@@ -53,24 +53,13 @@ func (l *Log) closeFiles() error {
 	l.filesMu.Lock()
 	defer l.filesMu.Unlock()
 	l.mu.Lock()
-	segs := l.segmentsWithFilesLocked()
+	segs := l.segments.withFiles()
 	l.mu.Unlock()
 	var errs []error
 	for _, s := range segs {
 		errs = append(errs, s.Close())
 	}
 	return errors.Join(errs...)
-}
-
-// segmentsWithFilesLocked returns the segments of the log, and the removed ones whose files still exist.
-func (l *Log) segmentsWithFilesLocked() []*segment.Segment {
-	segs := slices.Clone(l.segments)
-	for _, r := range l.removed {
-		if r.seg != nil {
-			segs = append(segs, r.seg)
-		}
-	}
-	return segs
 }
 
 // Drop deletes the partition for the metadata command at raftIndex. It writes a Dropped frame, waits until that is
@@ -141,15 +130,12 @@ func (l *Log) shutDown(cause error) bool {
 	// Appends that are staged for the BulkWriter retain chunks of memory, which only the WAL's callback releases. They
 	// are therefore submitted to the WAL.
 	l.unstageLocked()
-	ready := l.failAppendsLocked(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1}, cause)
-	ready = l.failDeletionsLocked(ready, cause)
+	ready := l.waiters.failAppends(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1}, cause)
+	ready = l.waiters.failDeletions(ready, cause)
 	// The in-memory tail of an offline or deleted log is never read or flushed, so it is released. Its fsynced records
 	// are in the WAL, and other partitions need the memory.
 	if !errors.Is(cause, ErrClosed) {
-		for _, c := range l.tail {
-			c.release()
-		}
-		l.tail = nil
+		l.tail.release()
 	}
 	l.notifyLocked()
 	l.mu.Unlock()

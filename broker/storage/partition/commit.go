@@ -54,7 +54,7 @@ func (w *pendingWrite) onWALSync(err error) {
 		err = l.failure
 	}
 	l.cond.Broadcast()
-	observer := l.observer
+	observer := l.waiters.observer
 	l.mu.Unlock()
 	w.releaseBulkBytes()
 	// The flusher frees memory by writing batches to the segment files, but only fsynced ones. This write may have
@@ -100,17 +100,12 @@ func (l *Log) rollBackAppendLocked(w *pendingWrite, cause error) (ready completi
 	if l.logEnd > w.base && !l.isFollower {
 		l.endEpochLocked()
 	}
-	ready = l.failAppendsLocked(ready, w.base, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart},
+	ready = l.waiters.failAppends(ready, w.base, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart},
 		cause)
-	l.truncateTailLocked(w.base)
-	l.logEnd, l.active = w.base, w.prevActive
+	l.tail.rollBack(w)
+	l.logEnd = w.base
 	l.producers.Truncate(w.base)
 	l.epochs = logstate.TrimEpochs(l.epochs, l.logStart, w.base)
-	// The rolls of this append and of later ones are undone too. An append that is staged for the BulkWriter has the
-	// maximum LSN, so it is included.
-	for n := len(l.pendingRolls); n > 0 && l.pendingRolls[n-1].write.lsn >= w.lsn; n-- {
-		l.pendingRolls = l.pendingRolls[:n-1]
-	}
 	return ready
 }
 
@@ -118,16 +113,14 @@ func (l *Log) rollBackAppendLocked(w *pendingWrite, cause error) (ready completi
 // due to ready.
 func (l *Log) advanceHighWatermarkLocked(ready completions) completions {
 	// An acks=1 append depends only on the local fsync, so it completes even if the high watermark does not move.
-	if len(l.awaitingSync) > 0 {
-		l.awaitingSync, ready = l.completeAppendsLocked(l.awaitingSync, l.syncedEnd, ready)
-	}
+	ready = l.completeAppendsLocked(ready, &l.waiters.forSync, l.syncedEnd)
 	hw := min(l.syncedEnd, l.hwLimit)
 	if hw <= l.highWatermark || !l.passGateLocked() {
 		return ready
 	}
 	l.highWatermark = hw
 	l.producers.AdvanceHighWatermark(hw)
-	l.awaitingCommit, ready = l.completeAppendsLocked(l.awaitingCommit, hw, ready)
+	ready = l.completeAppendsLocked(ready, &l.waiters.forCommit, hw)
 	l.notifyLocked()
 	return ready
 }

@@ -115,7 +115,7 @@ func (l *Log) PrepareCompaction(now int64) (needsCheckpoint bool) {
 	tombstonesDue := expiry.IsDue(now, l.replicatedEnd())
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	closedEnd := min(l.highWatermark, l.active.base)
+	closedEnd := min(l.highWatermark, l.tail.active.base)
 	if closedEnd <= max(compactableEnd, l.logStart) || (closedEnd <= cleanedTo && !tombstonesDue) {
 		return false
 	}
@@ -135,7 +135,7 @@ func (c *compactionRun) selectSegments() error {
 	l := c.l
 	l.ioMu.Lock()
 	checkpointed, ready := l.checkpointed, l.checkpointDurable && !l.segmentsRewritten
-	c.firstDirty, c.truncations = l.cleanedTo, l.truncations
+	c.firstDirty, c.truncations = l.cleanedTo, l.segments.truncations
 	expiry := l.tombstoneExpiry
 	l.ioMu.Unlock()
 	if !ready {
@@ -147,7 +147,7 @@ func (c *compactionRun) selectSegments() error {
 	l.filesMu.RLock()
 	defer l.filesMu.RUnlock()
 	l.mu.Lock()
-	segs := l.segments
+	segs := l.segments.all
 	// The outcome of a transaction is not known beyond the last stable offset, so those records cannot be judged yet.
 	limit := min(checkpointed.HighWatermark, l.producers.LastStableOffset(l.highWatermark), archived)
 	err := l.checkWritableLocked()
@@ -239,7 +239,7 @@ func (c *compactionRun) run() error {
 	l.ioMu.Lock()
 	defer l.ioMu.Unlock()
 	// After a truncation, the range may hold new records that this run has not seen.
-	if l.truncations == c.truncations {
+	if l.segments.truncations == c.truncations {
 		l.cleanedTo, l.tombstoneExpiry = max(l.cleanedTo, through), cleaner.Expiry
 	}
 	return nil
@@ -340,12 +340,12 @@ func (c *compactionRun) scanSegment(s closedSegment, fn func(pos int64, h batch.
 func (c *compactionRun) stillInLog(segs []closedSegment) bool {
 	c.l.mu.Lock()
 	defer c.l.mu.Unlock()
-	i := slices.Index(c.l.segments, segs[0].Segment)
-	if i < 0 || c.l.truncations != c.truncations || i+len(segs) >= len(c.l.segments) ||
+	i := slices.Index(c.l.segments.all, segs[0].Segment)
+	if i < 0 || c.l.segments.truncations != c.truncations || i+len(segs) >= len(c.l.segments.all) ||
 		c.l.checkWritableLocked() != nil {
 		return false
 	}
-	return slices.EqualFunc(segs, c.l.segments[i:i+len(segs)], func(a closedSegment, b *segment.Segment) bool {
+	return slices.EqualFunc(segs, c.l.segments.all[i:i+len(segs)], func(a closedSegment, b *segment.Segment) bool {
 		return a.Segment == b
 	})
 }

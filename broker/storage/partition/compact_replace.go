@@ -233,16 +233,13 @@ func (cleaned *cleanedSegment) swapFiles() error {
 		return err
 	}
 	l.mu.Lock()
-	i := slices.Index(l.segments, cleaned.inputs[0].Segment)
-	// The slice is copied, because readers use the old one without holding mu.
-	l.segments = slices.Replace(slices.Clone(l.segments), i, i+len(cleaned.inputs), seg)
-	l.setMayHaveGapsLocked(seg, true)
-	l.replaceTxnIndexLocked(cleaned.replacement, aborted)
-	l.dirty = true
+	l.segments.replace(cleaned.inputs[0].Segment, len(cleaned.inputs), seg)
+	l.segments.setMayHaveGaps(seg, true)
+	l.segments.replaceTxnIndex(cleaned.replacement, aborted)
 	l.mu.Unlock()
 	// If the partition goes offline, later checkpoints store l.checkpointed unchanged, so it must describe the new
 	// files.
-	i = slices.IndexFunc(l.checkpointed.Segments, func(s logstate.SegmentState) bool { return s.Base == base })
+	i := slices.IndexFunc(l.checkpointed.Segments, func(s logstate.SegmentState) bool { return s.Base == base })
 	l.checkpointed.Segments = slices.Replace(slices.Clone(l.checkpointed.Segments), i, i+len(cleaned.inputs),
 		segmentStateOf(seg))
 	l.segmentsRewritten, l.staleSums = true, true

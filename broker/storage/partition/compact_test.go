@@ -262,8 +262,8 @@ func (c *compactionModel) checkFullyCompacted() {
 	if aborted, err := c.l.Aborted(0, c.l.LastStable()); err != nil || len(aborted) > 3 {
 		c.t.Fatalf("aborted transactions are left: %v, %v", aborted, err)
 	}
-	segs := make([]logstate.SegmentState, len(c.l.segments))
-	for i, s := range c.l.segments {
+	segs := make([]logstate.SegmentState, len(c.l.segments.all))
+	for i, s := range c.l.segments.all {
 		segs[i] = segmentStateOf(s)
 	}
 	if len(segs) > 2 && c.l.Size() < c.cfg.SegmentBytes {

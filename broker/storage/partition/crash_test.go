@@ -194,7 +194,7 @@ func (w *crashModel) step() {
 	case k < 30:
 		w.note("roll")
 		w.l.mu.Lock()
-		if w.l.active.size > 0 {
+		if w.l.tail.active.size > 0 {
 			w.l.rollLocked(&w.cfg)
 		}
 		w.l.mu.Unlock()

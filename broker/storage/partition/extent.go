@@ -20,7 +20,7 @@ func (l *Log) Extent(r ReadRequest) *segment.Extent {
 	defer l.filesMu.RUnlock()
 	l.mu.Lock()
 	upTo, err := l.checkReadLocked(r)
-	segs, epochs, start, flushed := l.segments, epochCursor(l.epochs), l.logStart, l.flushedEnd
+	segs, epochs, start, flushed := l.segments.all, epochCursor(l.epochs), l.logStart, l.flushedEnd
 	l.mu.Unlock()
 	if err != nil || r.Offset >= min(upTo, flushed) {
 		return nil

@@ -50,7 +50,7 @@ func (l *Log) CompactFed(below int64, o CompactOptions) (done bool, err error) {
 	o.below = min(below, l.logEnd)
 	done = o.below <= max(cleanedTo, l.logStart)
 	// Only closed segments are compacted, and a checkpoint lists a segment as closed once its roll is durable.
-	if err == nil && !done && l.active.base < o.below {
+	if err == nil && !done && l.tail.active.base < o.below {
 		l.rollLocked(l.cfg.Load())
 		for rolled := l.enqueuedLSN; l.failure == nil && l.completedLSN < min(rolled, l.enqueuedLSN); {
 			l.cond.Wait()
@@ -81,7 +81,7 @@ func (l *Log) OpenFedTransactions() []ProducerInfo {
 	var open []ProducerInfo
 	for _, t := range l.producers.Txns(l.logEnd) {
 		if t.Last < 0 && l.isFedLocked(t.First) {
-			open = append(open, l.producerInfoLocked(t.ProducerID))
+			open = append(open, l.producers.describe(t.ProducerID))
 		}
 	}
 	return open

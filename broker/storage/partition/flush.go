@@ -78,9 +78,8 @@ func (l *Log) nextFlushStepLocked(to flushLimit) (flushStep, bool) {
 		return flushStep{}, false
 	}
 	l.skipFlushGapLocked(min(to.end, l.syncedEnd))
-	w := flushStep{active: l.segments[len(l.segments)-1]}
-	if len(l.pendingRolls) > 0 && l.pendingRolls[0].base == l.flushedEnd {
-		r := l.pendingRolls[0]
+	w := flushStep{active: l.segments.last()}
+	if r, ok := l.tail.nextRoll(); ok && r.base == l.flushedEnd {
 		// The new segment is created only after its Rolled frame has completed, and not for a checkpoint that precedes
 		// the frame.
 		if r.write.lsn > l.completedLSN || r.write.lsn > to.lsn {
@@ -89,12 +88,12 @@ func (l *Log) nextFlushStepLocked(to flushLimit) (flushStep, bool) {
 		w.roll = &r
 		return w, true
 	}
+	c := l.tail.oldest()
 	// An append to the file rewrites its partial last block. That must wait until the TailBlock frame, which saves the
 	// block in the WAL, is durable.
-	if len(l.tail) == 0 || l.tailBlock != nil || l.tailBlockLSN > l.completedLSN {
+	if c == nil || l.tailBlock != nil || l.tailBlockLSN > l.completedLSN {
 		return flushStep{}, false
 	}
-	c := l.tail[0]
 	n := c.flushed
 	// One step covers either batches that the BulkWriter has written or batches that it has not, because they take
 	// different paths into the segment.
@@ -107,7 +106,10 @@ func (l *Log) nextFlushStepLocked(to flushLimit) (flushStep, bool) {
 	}
 	// The write reads the chunk without mu, and a shutdown may release the tail in the meantime.
 	c.retain()
-	w.chunk, w.data, w.batches, w.end = c, c.bytes(c.flushed, n), n, c.batches[n-1].last+1
+	w.chunk = c
+	w.data = c.bytes(c.flushed, n)
+	w.batches = n
+	w.end = c.batches[n-1].last + 1
 	w.aborted = l.producers.Aborted(w.end)
 	return w, true
 }
@@ -115,15 +117,15 @@ func (l *Log) nextFlushStepLocked(to flushLimit) (flushStep, bool) {
 // skipFlushGapLocked advances flushedEnd over offsets without records, up to the next batch, the next roll or limit.
 func (l *Log) skipFlushGapLocked(limit int64) {
 	next := min(l.logEnd, limit)
-	if len(l.tail) > 0 {
-		next = min(next, l.tail[0].batches[l.tail[0].flushed].base)
+	if c := l.tail.oldest(); c != nil {
+		next = min(next, c.firstUnflushed())
 	}
-	if len(l.pendingRolls) > 0 {
-		next = min(next, l.pendingRolls[0].base)
+	if roll, ok := l.tail.nextRoll(); ok {
+		next = min(next, roll.base)
 	}
 	if next > l.flushedEnd {
 		l.flushedEnd = next
-		l.setMayHaveGapsLocked(l.segments[len(l.segments)-1], true)
+		l.segments.setMayHaveGaps(l.segments.last(), true)
 	}
 }
 
@@ -150,21 +152,15 @@ func (l *Log) writeChunk(s flushStep) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.txnIndexWrittenLocked(&s)
-	l.dirty = true
-	if len(l.tail) == 0 {
+	l.segments.dirty = true
+	if l.tail.oldest() == nil {
 		return nil // the log went offline in the meantime
 	}
 	if s.chunk.gaps {
-		l.setMayHaveGapsLocked(s.active, true)
+		l.segments.setMayHaveGaps(s.active, true)
 	}
 	l.flushedEnd = s.end
-	s.chunk.flushed = s.batches
-	// The chunk leaves the tail once all of its batches are flushed.
-	if s.batches == len(s.chunk.batches) && len(l.tail) > 0 && l.tail[0] == s.chunk {
-		s.chunk.release()
-		l.tail[0] = nil
-		l.tail = l.tail[1:]
-	}
+	l.tail.markFlushed(s.chunk, s.batches)
 	return nil
 }
 
@@ -198,10 +194,8 @@ func (l *Log) rollFiles(s flushStep) error {
 	l.lastBlock = l.lastBlock[:0]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.dirty = true
-	// The slice is copied, because readers use the old one without holding mu.
-	l.segments = append(l.segments[:len(l.segments):len(l.segments)], next)
-	l.pendingRolls = l.pendingRolls[min(1, len(l.pendingRolls)):] // empty if the log went offline in the meantime
+	l.segments.add(next)
+	l.tail.finishRoll()
 	return nil
 }
 
@@ -211,10 +205,9 @@ func (l *Log) Roll(now int64) {
 	cfg := l.cfg.Load()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.producers.Expire(now, cfg.ProducerExpiryMs, l.syncedEnd)
-	l.markerAttempts.expire(&l.producers)
-	if l.checkWritableLocked() == nil && l.active.size > 0 && l.active.firstTimestamp >= 0 &&
-		now-l.active.firstTimestamp > cfg.RollAfterMs() {
+	l.producers.expire(now, cfg.ProducerExpiryMs, l.syncedEnd)
+	if l.checkWritableLocked() == nil && l.tail.active.size > 0 && l.tail.active.firstTimestamp >= 0 &&
+		now-l.tail.active.firstTimestamp > cfg.RollAfterMs() {
 		l.rollLocked(cfg)
 	}
 }
@@ -247,8 +240,9 @@ func (l *Log) writeEpochFile(end int64) error {
 func (l *Log) oldestUnflushed() (age int64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.tail) == 0 || l.failure != nil || l.tail[0].batches[l.tail[0].flushed].base >= l.syncedEnd {
+	c := l.tail.oldest()
+	if c == nil || l.failure != nil || c.firstUnflushed() >= l.syncedEnd {
 		return 0, false
 	}
-	return l.tail[0].age, true
+	return c.age, true
 }

@@ -30,8 +30,8 @@ func (l *Log) Follow(epoch int32) {
 	l.leaderEpoch, l.isFollower, l.minLeaderEpoch = epoch, true, epoch+1
 	l.resetHWLimitLocked()
 	cause := fmt.Errorf("%s: another node is the leader in epoch %d: %w", l.name, epoch, ErrFencedLeaderEpoch)
-	ready := l.failAppendsLocked(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart}, cause)
-	ready = l.failDeletionsLocked(ready, cause)
+	ready := l.waiters.failAppends(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart}, cause)
+	ready = l.waiters.failDeletions(ready, cause)
 	l.notifyLocked()
 	l.mu.Unlock()
 	ready.run()
@@ -143,7 +143,7 @@ func (l *Log) checkContinuityLocked(ex *Excerpt, batches []incomingBatch) error 
 // appendExcerptLocked copies the batches into the tail unchanged, and submits them to the WAL together with any frames
 // that must precede them.
 func (l *Log) appendExcerptLocked(ex *Excerpt, batches []incomingBatch, now int64, done func(end int64, err error)) {
-	t := &pendingWrite{extendsLog: true, base: l.logEnd, prevActive: l.active}
+	t := &pendingWrite{extendsLog: true, base: l.logEnd, prevActive: l.tail.active}
 	cfg := l.cfg.Load()
 	frames := make([]wal.Frame, 0, len(batches)+4)
 	// The WAL rejected the frames that create the partition, and replay needs them before the first batch.
@@ -160,12 +160,12 @@ func (l *Log) appendExcerptLocked(ex *Excerpt, batches []incomingBatch, now int6
 		frames, epochs = l.addEpochsLocked(frames, epochs, h.BaseOffset)
 		frames, _ = l.addEpochsLocked(frames, []logstate.EpochEntry{{Epoch: h.LeaderEpoch, Start: h.BaseOffset}},
 			h.BaseOffset)
-		if l.active.mustRoll(h, l.logEnd, cfg) {
+		if l.tail.active.mustRoll(h, l.logEnd, cfg) {
 			frames = append(frames, l.beginRollLocked(cfg, t))
 		} else if l.tailBlock != nil {
 			frames = append(frames, l.takeTailBlockLocked(t))
 		}
-		raw, c := l.copyToTailLocked(batches[i].raw)
+		raw, c := l.tail.copyBatch(l.env.Pool, batches[i].raw)
 		if n := len(c.batches); n > 0 && c.batches[n-1].last+1 != h.BaseOffset {
 			c.gaps = true
 		}

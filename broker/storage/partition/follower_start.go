@@ -39,15 +39,17 @@ func (l *Log) StartAt(offset int64, producers []logstate.ProducerState) error {
 	l.syncedEnd = offset
 	l.highWatermark = offset
 	l.hwLimit = max(l.hwLimit, offset)
-	l.producers, l.epochs = known, nil
+	l.producers.replace(known)
+	l.epochs = nil
 	// The first batch must go into a segment that begins at the new log start. The flush below creates it.
-	if l.active.base != offset {
-		l.pendingRolls = append(l.pendingRolls, pendingRoll{
+	if l.tail.active.base != offset {
+		l.tail.beginRoll(pendingRoll{
 			base: offset, index: indexConfig, snapshot: l.producers.Snapshot(offset), write: t,
 		})
-		l.active, l.tailBlock = activeSegment{base: offset, firstTimestamp: -1, index: indexConfig}, nil
+		l.tailBlock = nil
 	}
-	l.dirty, l.truncating = true, false
+	l.segments.dirty = true
+	l.truncating = false
 	l.notifyLocked()
 	l.mu.Unlock()
 	if err = l.flush(noLimit); err == nil {
@@ -88,7 +90,7 @@ func (l *Log) writeStartFrames(offset int64, producers []logstate.ProducerState)
 		frames = l.openedFramesLocked(frames)
 	}
 	frames = append(frames, l.newFrameLocked(wal.Started, offset, 0, logstate.Started{Producers: producers}.Marshal()))
-	if l.active.base != offset {
+	if l.tail.active.base != offset {
 		frames = append(frames, l.newFrameLocked(wal.Rolled, offset, 0, l.cfg.Load().IndexConfig().Marshal()))
 	}
 	l.enqueueLocked(frames, t)

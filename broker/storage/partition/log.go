@@ -37,14 +37,18 @@ type Log struct {
 	isDamaged    bool   // see MarkDamaged
 	possibleLoss logstate.PossibleLoss
 
-	// The parts are embedded by value, so they cost no allocation or indirection. Each documents its own locking.
+	// Each of these parts owns an invariant, which its methods maintain. They are guarded by mu.
+	tail      tail
+	staging   staging
+	producers producerState
+	waiters   waiters
+	segments  segmentList
+
+	// These groups of fields have no methods, because their invariants involve several parts. Each documents its own
+	// locking.
 	offsets
 	role
 	walPos
-	tailState
-	producerState
-	waiters
-	segmentList
 	diskState
 	trafficCounters
 	gateState
@@ -130,15 +134,10 @@ func (l *Log) Size() int64 { l.mu.Lock(); defer l.mu.Unlock(); return l.sizeLock
 
 func (l *Log) sizeLocked() int64 {
 	var n int64
-	for _, s := range l.segments {
+	for _, s := range l.segments.all {
 		n += s.Size()
 	}
-	for _, c := range l.tail {
-		for _, b := range c.batches[c.flushed:] {
-			n += int64(b.to - b.from)
-		}
-	}
-	return n
+	return n + l.tail.unflushedBytes(-1)
 }
 
 // Err returns why the log is offline, deleted or closed, or nil while it is open.

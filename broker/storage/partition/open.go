@@ -45,7 +45,8 @@ func Create(env *Env, id logstate.Identity, cfg logstate.Config) (*Log, error) {
 	// The log is registered first, because a checkpoint that covers the Opened frame must know the partition.
 	env.Pool.addLog(l)
 	l.mu.Lock()
-	l.enqueueLocked(l.openedFramesLocked(nil), &pendingWrite{hasOpened: true, extendsLog: true, prevActive: l.active})
+	opening := &pendingWrite{hasOpened: true, extendsLog: true, prevActive: l.tail.active}
+	l.enqueueLocked(l.openedFramesLocked(nil), opening)
 	l.openedLSN = l.enqueuedLSN - 1
 	l.mu.Unlock()
 	return l, nil
@@ -65,20 +66,20 @@ func (l *Log) createFiles() (err error) {
 	if err := logdir.WriteMetadata(l.env.FS, l.dir, l.id.ID); err != nil {
 		return err
 	}
-	first, err := segment.Create(l.env.FS, l.dir, 0, l.active.index.SegmentOptions())
+	first, err := segment.Create(l.env.FS, l.dir, 0, l.tail.active.index.SegmentOptions())
 	if err != nil {
 		return err
 	}
 	l.sums = logdir.NewSums(l.env.FS, l.dir)
 	l.sums.Add(segment.MetaFile, 0, 0, segment.EncodeMetadata(l.id.ID))
-	l.segments, l.dirty = []*segment.Segment{first}, true
+	l.segments.add(first)
 	return nil
 }
 
 // openedFramesLocked appends the frames that create the partition.
 func (l *Log) openedFramesLocked(frames []wal.Frame) []wal.Frame {
 	return append(frames, l.newFrameLocked(wal.Opened, int64(l.id.RaftIndex), 0, []byte(l.name.topic())),
-		l.newFrameLocked(wal.Rolled, 0, 0, indexConfigOf(l.segments[0]).Marshal()))
+		l.newFrameLocked(wal.Rolled, 0, 0, indexConfigOf(l.segments.all[0]).Marshal()))
 }
 
 // Open returns the Log for a finished replay. env.WAL must be the resumed WAL. synced is the LSN up to which that WAL
@@ -94,7 +95,9 @@ func Open(env *Env, r rebuild.Result, synced wal.LSN) (*Log, error) {
 	if r.OpenedLSN == 0 {
 		l.checkpointed, l.checkpointDurable = r.Checkpointed, true
 	}
-	l.dirty, l.sums, l.segmentsRewritten = r.Modified, r.Sums, r.SegmentsRewritten
+	l.segments.dirty = r.Modified
+	l.sums = r.Sums
+	l.segmentsRewritten = r.SegmentsRewritten
 	for i, s := range st.Segments {
 		seg := r.Active
 		if i < len(st.Segments)-1 || seg == nil {
@@ -103,15 +106,16 @@ func Open(env *Env, r rebuild.Result, synced wal.LSN) (*Log, error) {
 				return nil, fmt.Errorf("open %s: %w", st.Dir, err)
 			}
 		}
-		l.segments = append(l.segments, seg)
+		l.segments.all = append(l.segments.all, seg)
 	}
 	var err error
-	if l.txnIndexes, err = logdir.LoadTxnIndexes(env.FS, l.dir, st.Segments, st.End, r.UnknownAborted); err != nil {
+	l.segments.txnIndexes, err = logdir.LoadTxnIndexes(env.FS, l.dir, st.Segments, st.End, r.UnknownAborted)
+	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", st.Dir, err)
 	}
 	// The last checkpoint may still list these segments, so their files are deleted only after the next one.
 	for _, base := range r.Obsolete {
-		l.removed = append(l.removed, removedSegment{base: base})
+		l.segments.removed = append(l.segments.removed, removedSegment{base: base})
 	}
 	if err := l.loadActiveSegment(r.Checkpointed.LSN > 0 && !r.Modified); err != nil {
 		return nil, fmt.Errorf("open %s: %w", st.Dir, err)
@@ -123,13 +127,13 @@ func Open(env *Env, r rebuild.Result, synced wal.LSN) (*Log, error) {
 // loadActiveSegment reads what appends and flushes need to know about the active file. saveLastBlock means that the WAL
 // may have no copy of the file's partial last block, so a TailBlock frame must save it before the next write.
 func (l *Log) loadActiveSegment(saveLastBlock bool) error {
-	s := l.segments[len(l.segments)-1]
-	l.active = activeSegment{base: s.BaseOffset(), size: s.Size(), firstTimestamp: -1, index: indexConfigOf(s)}
+	s := l.segments.last()
+	l.tail.active = activeSegment{base: s.BaseOffset(), size: s.Size(), firstTimestamp: -1, index: indexConfigOf(s)}
 	if s.Size() == 0 {
 		return nil
 	}
 	// The index is not read. An upper bound on its entries is enough to decide when to roll.
-	l.active.indexEntries = s.Size()/int64(l.active.index.IndexInterval) + 1
+	l.tail.active.indexEntries = s.Size()/int64(l.tail.active.index.IndexInterval) + 1
 	f, err := l.env.FS.OpenFile(l.path(logdir.LogName(s.BaseOffset())), os.O_RDONLY)
 	if err != nil {
 		return err
@@ -145,7 +149,7 @@ func (l *Log) loadActiveSegment(saveLastBlock bool) error {
 	}
 	// A damaged header must not keep the node from starting. Reads and the scrub report it, like any other.
 	if h, err := batch.Parse(head); err == nil {
-		l.active.firstTimestamp = h.MaxTimestamp
+		l.tail.active.firstTimestamp = h.MaxTimestamp
 	}
 	if saveLastBlock {
 		l.mu.Lock()
@@ -167,13 +171,13 @@ func newLog(env *Env, st logstate.State, cfg logstate.Config) *Log {
 			logStart: st.LogStart, highWatermark: st.End, syncedEnd: st.End, logEnd: st.End, flushedEnd: st.End,
 			hwLimit: unreplicated,
 		},
-		keptRecords:   keptRecords{keptStart: st.LogStart},
-		role:          role{leaderEpoch: st.Epoch, minLeaderEpoch: -1, epochs: slices.Clone(st.Epochs)},
-		walPos:        walPos{enqueuedLSN: st.LSN, completedLSN: st.LSN, durableLSN: st.LSN},
-		tailState:     tailState{active: activeSegment{firstTimestamp: -1, index: st.ActiveSegment().Index}},
-		producerState: producerState{producers: segment.NewProducers(st.Producers, st.Txns)},
-		waiters:       waiters{watchers: map[chan<- struct{}]int{}},
-		segmentList:   segmentList{mayHaveGaps: map[*segment.Segment]bool{}, txnIndexes: map[int64]logdir.TxnIndex{}},
+		keptRecords: keptRecords{keptStart: st.LogStart},
+		role:        role{leaderEpoch: st.Epoch, minLeaderEpoch: -1, epochs: slices.Clone(st.Epochs)},
+		walPos:      walPos{enqueuedLSN: st.LSN, completedLSN: st.LSN, durableLSN: st.LSN},
+		tail:        tail{active: activeSegment{firstTimestamp: -1, index: st.ActiveSegment().Index}},
+		producers:   producerState{Producers: segment.NewProducers(st.Producers, st.Txns)},
+		waiters:     waiters{watchers: map[chan<- struct{}]int{}},
+		segments:    segmentList{mayHaveGaps: map[*segment.Segment]bool{}, txnIndexes: map[int64]logdir.TxnIndex{}},
 	}
 	// It is unknown whether the other replicas have the records after the checkpointed high watermark.
 	if cfg.Replicated {

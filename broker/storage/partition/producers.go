@@ -1,12 +1,27 @@
 package partition
 
-import "chronik.dev/chronik/broker/storage/segment"
+import (
+	"maps"
+
+	"chronik.dev/chronik/broker/storage/segment"
+)
 
 // producerState is what a log needs to deduplicate batches and to track transactions. It is guarded by Log.mu, and
 // includes the appends that are not fsynced yet.
 type producerState struct {
-	producers      segment.Producers
-	markerAttempts markerAttempts
+	segment.Producers
+	// markerAttempts holds the latest numbered marker request of each known producer. It is kept in memory only,
+	// because a request in flight does not survive a restart of the node that it is addressed to.
+	markerAttempts map[int64]markerAttempt
+}
+
+// replace installs the state that was rebuilt for a new log end. The marker requests in flight stay known.
+func (p *producerState) replace(rebuilt segment.Producers) { p.Producers = rebuilt }
+
+// expire removes the producers that have been idle for too long, together with their marker requests.
+func (p *producerState) expire(now, expiryMs, syncedEnd int64) {
+	p.Expire(now, expiryMs, syncedEnd)
+	maps.DeleteFunc(p.markerAttempts, func(id int64, _ markerAttempt) bool { return !p.SequenceOf(id).Known() })
 }
 
 // ProducerInfo describes one known producer, for DescribeProducers.
@@ -26,15 +41,15 @@ func (l *Log) Producers() []ProducerInfo {
 	ids := l.producers.IDs()
 	out := make([]ProducerInfo, len(ids))
 	for i, id := range ids {
-		out[i] = l.producerInfoLocked(id)
+		out[i] = l.producers.describe(id)
 	}
 	return out
 }
 
-func (l *Log) producerInfoLocked(id int64) ProducerInfo {
-	e, coordinator := l.producers.LastEntry(id)
+func (p *producerState) describe(id int64) ProducerInfo {
+	e, coordinator := p.LastEntry(id)
 	return ProducerInfo{
 		ID: id, Epoch: e.Epoch, LastSequence: e.LastSequence, LastTime: e.Time, Coordinator: coordinator,
-		TxnStart: l.producers.OpenTxnOffset(id),
+		TxnStart: p.OpenTxnOffset(id),
 	}
 }

@@ -121,7 +121,7 @@ type chunkSlice struct {
 func (l *Log) readTailAndUnlock(r ReadRequest, upTo int64) []byte {
 	var inline [4]chunkSlice
 	pieces, total := inline[:0], 0
-	for _, c := range l.tail {
+	for _, c := range l.tail.chunks {
 		if c.end() <= r.Offset {
 			continue
 		}
@@ -174,7 +174,7 @@ func (l *Log) readFiles(r ReadRequest) (out []byte, next int64, err error) {
 	defer l.filesMu.RUnlock()
 	l.mu.Lock()
 	upTo, err := l.checkReadLocked(r)
-	segs, epochs, start, flushed := l.segments, l.epochs, l.logStart, l.flushedEnd
+	segs, epochs, start, flushed := l.segments.all, l.epochs, l.logStart, l.flushedEnd
 	l.mu.Unlock()
 	if err != nil || r.Offset >= upTo {
 		return nil, r.Offset, err
@@ -246,7 +246,7 @@ func (l *Log) segmentBounds(segs []*segment.Segment, i int, logStart, flushed in
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mayHaveGaps[segs[i]] {
+	if l.segments.mayHaveGaps[segs[i]] {
 		b.ContiguousFrom = math.MaxInt64
 	}
 	return b
@@ -276,8 +276,8 @@ func (l *Log) isKnownGap(err error) bool {
 	l.ioMu.Lock()
 	defer l.ioMu.Unlock()
 	l.mu.Lock()
-	segs := l.segments
-	gaps, known := l.mayHaveGaps[fileErr.segment]
+	segs := l.segments.all
+	gaps, known := l.segments.mayHaveGaps[fileErr.segment]
 	l.mu.Unlock()
 	if known || !slices.Contains(segs, fileErr.segment) {
 		// If the segment was replaced in the meantime, the retry reads the new one.
@@ -292,6 +292,6 @@ func (l *Log) isKnownGap(err error) bool {
 	defer l.mu.Unlock()
 	// If the checksums cover only a part of the file, a gap is accepted only in a compacted topic, where gaps are
 	// expected.
-	l.setMayHaveGapsLocked(fileErr.segment, sumsMatch && (covered == size || l.Config().Compact))
-	return l.mayHaveGaps[fileErr.segment]
+	l.segments.setMayHaveGaps(fileErr.segment, sumsMatch && (covered == size || l.Config().Compact))
+	return l.segments.mayHaveGaps[fileErr.segment]
 }

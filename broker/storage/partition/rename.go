@@ -134,7 +134,7 @@ func (l *Log) rename(topic string) error {
 	l.filesMu.Lock()
 	defer l.filesMu.Unlock()
 	l.mu.Lock()
-	segs := l.segmentsWithFilesLocked()
+	segs := l.segments.withFiles()
 	l.mu.Unlock()
 	// The files are closed first, because a pooled descriptor would be reopened by its old name.
 	for _, s := range segs {

@@ -1,5 +1,7 @@
 package partition
 
+import "math"
+
 // Observer receives the events of a replicated log. Its methods are called by the appending goroutine and by the
 // goroutine that commits the WAL, without mu held. They must not block or append.
 type Observer interface {
@@ -13,7 +15,7 @@ type Observer interface {
 func (l *Log) SetObserver(o Observer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.observer = o
+	l.waiters.observer = o
 }
 
 // Commit tells the log what every in-sync replica has fsynced, according to the leader of leaderEpoch: all records
@@ -50,11 +52,11 @@ type pendingDeletion struct {
 // awaitDeletion completes a locally durable DeleteRecords request as soon as the ISR has the new log start.
 func (l *Log) awaitDeletion(d *pendingDeletion) {
 	l.mu.Lock()
-	l.awaitingDelete = append(l.awaitingDelete, d)
+	l.waiters.deletions = append(l.waiters.deletions, d)
 	ready := l.completeDeletionsLocked(nil)
 	// If the log shut down before the request was added, nothing else would ever complete it.
 	if l.failure != nil {
-		ready = l.failDeletionsLocked(ready, l.failure)
+		ready = l.waiters.failDeletions(ready, l.failure)
 	}
 	l.mu.Unlock()
 	ready.run()
@@ -62,25 +64,8 @@ func (l *Log) awaitDeletion(d *pendingDeletion) {
 
 // completeDeletionsLocked appends to ready the callbacks of the deletions whose log start the whole ISR has fsynced.
 func (l *Log) completeDeletionsLocked(ready completions) completions {
-	waiting := l.awaitingDelete[:0]
-	for _, d := range l.awaitingDelete {
-		if l.hwLimit != unreplicated && d.to > l.isrLogStart {
-			waiting = append(waiting, d)
-			continue
-		}
-		start := l.logStart
-		ready = append(ready, completion{done: func(Appended, error) { d.done(start, nil) }})
+	if l.hwLimit == unreplicated {
+		return l.waiters.completeDeletions(ready, math.MaxInt64, l.logStart)
 	}
-	clear(l.awaitingDelete[len(waiting):])
-	l.awaitingDelete = waiting
-	return ready
-}
-
-// failDeletionsLocked adds the callbacks of all waiting deletions, with an error, to ready.
-func (l *Log) failDeletionsLocked(ready completions, cause error) completions {
-	for _, d := range l.awaitingDelete {
-		ready = append(ready, completion{done: func(Appended, error) { d.done(-1, cause) }})
-	}
-	l.awaitingDelete = nil
-	return ready
+	return l.waiters.completeDeletions(ready, l.isrLogStart, l.logStart)
 }

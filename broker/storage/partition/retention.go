@@ -98,11 +98,11 @@ func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 	}
 	total := l.sizeLocked()
 	start := int64(-1)
-	for i, s := range l.segments {
-		if s.BaseOffset() == l.active.base || i == len(l.segments)-1 {
+	for i, s := range l.segments.all {
+		if s.BaseOffset() == l.tail.active.base || i == len(l.segments.all)-1 {
 			break // the active segment, or one whose roll has not been flushed
 		}
-		next := l.segments[i+1].BaseOffset()
+		next := l.segments.all[i+1].BaseOffset()
 		// As in Kafka, a segment is removed for size only if the rest of the log still has at least retention.bytes.
 		tooLarge := cfg.RetentionBytes >= 0 && total-s.Size() >= cfg.RetentionBytes
 		// Only a prefix of the log can be removed, and never a segment with uncommitted or unarchived records.
@@ -120,9 +120,9 @@ func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 			deleted = addDeletion(deleted, d)
 		}
 	}
-	if active := l.segments[len(l.segments)-1]; active.BaseOffset() == l.active.base && l.active.size > 0 &&
+	if active := l.segments.last(); active.BaseOffset() == l.tail.active.base && l.tail.active.size > 0 &&
 		l.flushedEnd == l.logEnd &&
-		(start == l.active.base || len(l.segments) == 1) && isExpired(cfg, active, now, byTime) {
+		(start == l.tail.active.base || len(l.segments.all) == 1) && isExpired(cfg, active, now, byTime) {
 		// As in Kafka, an active segment whose records have all expired is rolled, and the next pass deletes it.
 		l.rollLocked(cfg)
 	}
@@ -138,7 +138,7 @@ func (l *Log) preloadTimestamps(cfg *logstate.Config, now int64, byTime bool) {
 	l.filesMu.RLock()
 	defer l.filesMu.RUnlock()
 	l.mu.Lock()
-	segs, err := l.segments, l.checkWritableLocked()
+	segs, err := l.segments.all, l.checkWritableLocked()
 	l.mu.Unlock()
 	if err != nil {
 		return

@@ -27,7 +27,7 @@ func (l *Log) BlockedRetention(now int64) (block RetentionBlock, blocked bool) {
 	l.filesMu.RLock()
 	defer l.filesMu.RUnlock()
 	l.mu.Lock()
-	segments, start, highWatermark := l.segments, l.logStart, l.highWatermark
+	segments, start, highWatermark := l.segments.all, l.logStart, l.highWatermark
 	applies := l.checkWritableLocked() == nil && !l.isFollower
 	l.mu.Unlock()
 	if !applies {

@@ -181,7 +181,7 @@ func readValues(t testing.TB, l *Log) []string {
 			return out
 		}
 		if len(raw) == 0 {
-			for _, s := range l.segments {
+			for _, s := range l.segments.all {
 				n, err := s.NextOffset()
 				t.Logf("segment %d, size %d, next %d %v; flushed %d", s.BaseOffset(), s.Size(), n, err, l.flushedEnd)
 			}

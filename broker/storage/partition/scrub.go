@@ -22,7 +22,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // second read confirms.
 func (l *Log) Scrub(pace func(bytes int) error) (read int64, err error) {
 	l.mu.Lock()
-	segs := slices.Clone(l.segments)
+	segs := slices.Clone(l.segments.all)
 	l.mu.Unlock()
 	buf := make([]byte, segment.SumSpan)
 	for _, s := range segs {
@@ -103,7 +103,7 @@ func (l *Log) verifyIndexes(s *segment.Segment) error {
 	l.ioMu.Lock()
 	defer l.ioMu.Unlock()
 	l.mu.Lock()
-	closed := slices.Contains(l.segments, s) && s != l.segments[len(l.segments)-1] && l.failure == nil
+	closed := slices.Contains(l.segments.all, s) && s != l.segments.last() && l.failure == nil
 	l.mu.Unlock()
 	if !closed {
 		return nil
@@ -130,13 +130,11 @@ func (l *Log) verifyIndexes(s *segment.Segment) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	gaps, known := l.mayHaveGaps[s]
-	l.segments = slices.Clone(l.segments)
-	l.segments[slices.Index(l.segments, s)] = rebuilt
+	gaps, known := l.segments.mayHaveGaps[s]
+	l.segments.replace(s, 1, rebuilt)
 	if known {
-		l.setMayHaveGapsLocked(rebuilt, gaps)
+		l.segments.setMayHaveGaps(rebuilt, gaps)
 	}
-	l.dirty = true
 	if l.env.Logger != nil {
 		l.env.Logger.Warn("indexes did not match their segment and have been rebuilt", "partition", l.Name(),
 			"segment", base)
@@ -155,7 +153,7 @@ func (l *Log) loadChecksums(s *segment.Segment) ([]segment.Sum, error) {
 // liveChecksums is loadChecksums for a caller that holds ioMu.
 func (l *Log) liveChecksums(s *segment.Segment) ([]segment.Sum, error) {
 	l.mu.Lock()
-	inLog := slices.Contains(l.segments, s) && l.failure == nil
+	inLog := slices.Contains(l.segments.all, s) && l.failure == nil
 	l.mu.Unlock()
 	if !inLog {
 		return nil, nil

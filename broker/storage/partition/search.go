@@ -17,7 +17,7 @@ func (l *Log) OffsetForTime(ts int64) (offset, timestamp int64, epoch int32, err
 		defer l.mu.Unlock()
 		return -1, -1, -1, l.failure
 	}
-	segs, start, hw, flushed := l.segments, l.logStart, l.highWatermark, l.flushedEnd
+	segs, start, hw, flushed := l.segments.all, l.logStart, l.highWatermark, l.flushedEnd
 	l.mu.Unlock()
 	for i := findSegment(segs, start); i < len(segs); i++ {
 		// There is no upper bound, because the last segment may have grown since mu was released.
@@ -76,7 +76,7 @@ func (l *Log) searchTail(ts, from, hw int64) (offset, timestamp int64, epoch int
 func (l *Log) findTailBatch(ts, from, hw int64) (raw []byte, flushedEnd int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, c := range l.tail {
+	for _, c := range l.tail.chunks {
 		for _, b := range c.batches {
 			if b.last >= from && b.last < hw && b.maxTime >= ts {
 				return append([]byte(nil), c.buf[b.from:b.to]...), l.flushedEnd
@@ -123,9 +123,9 @@ func (l *Log) largestTimestamp() (int64, error) {
 		defer l.mu.Unlock()
 		return largest, l.failure
 	}
-	segs, start, hw := l.segments, l.logStart, l.highWatermark
+	segs, start, hw := l.segments.all, l.logStart, l.highWatermark
 	// The tail is examined before the files, so that a batch that is flushed in between is seen at least once.
-	for _, c := range l.tail {
+	for _, c := range l.tail.chunks {
 		for _, b := range c.batches {
 			if b.last < hw {
 				largest = max(largest, b.maxTime)

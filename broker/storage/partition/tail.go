@@ -9,39 +9,123 @@ import (
 	"chronik.dev/chronik/broker/storage/segment"
 )
 
-// tailState is the part of a log that the segment files do not have yet. It is guarded by Log.mu.
+// tail is the part of a log that the segment files do not have yet. It is guarded by Log.mu.
 //
-// While the log is open, tail has all batches in [flushedEnd, logEnd). Its first chunk may also have flushed ones.
-type tailState struct {
-	tail         []*chunk
-	active       activeSegment
-	pendingRolls []pendingRoll   // in offset order
-	staged       []*stagedAppend // the latest appends, in order, which wait for the BulkWriter
-	stagedTaken  int             // how many of them the BulkWriter has claimed for its current round
+// While the log is open, the chunks have all batches in [flushedEnd, logEnd), and each chunk has at least one unflushed
+// batch. Only the first chunk may also have flushed ones. The tail holds one reference to each of its chunks.
+type tail struct {
+	chunks []*chunk
+	active activeSegment
+	rolls  []pendingRoll // in offset order
 }
 
-// copyToTailLocked copies one batch into the tail, and returns the copy and its chunk.
-func (l *Log) copyToTailLocked(raw []byte) ([]byte, *chunk) {
+// copyBatch copies one batch of the active segment to the end of the tail, and returns the copy and its chunk.
+func (t *tail) copyBatch(pool *Pool, raw []byte) ([]byte, *chunk) {
 	var c *chunk
+	if n := len(t.chunks); n > 0 {
+		c = t.chunks[n-1]
+	}
 	// A chunk holds the batches of one segment only, because the flusher writes it to a single file.
-	if n := len(l.tail); n > 0 && !l.tail[n-1].sealed && l.tail[n-1].freeBytes() >= len(raw) &&
-		l.tail[n-1].segment == l.active.base {
-		c = l.tail[n-1]
-	} else {
+	if c == nil || c.sealed || c.freeBytes() < len(raw) || c.segment != t.active.base {
 		// Chunk sizes double, so that a quiet partition uses little memory and a busy one is flushed in large writes.
 		size := minChunk
-		if n > 0 {
-			size = min(2*cap(l.tail[n-1].buf), maxChunk)
+		if c != nil {
+			size = min(2*cap(c.buf), maxChunk)
 		}
-		c = l.env.Pool.newChunk(max(size, len(raw)))
-		c.segment = l.active.base
-		l.tail = append(l.tail, c)
+		c = pool.newChunk(max(size, len(raw)))
+		c.segment = t.active.base
+		t.chunks = append(t.chunks, c)
 	}
 	at := len(c.buf)
 	// The chunk has enough capacity, so append does not move the bytes that the WAL and readers may be using.
 	c.buf = append(c.buf, raw...)
 	return c.buf[at:len(c.buf):len(c.buf)], c
 }
+
+// oldest returns the chunk with the first unflushed batch, or nil if everything is flushed.
+func (t *tail) oldest() *chunk {
+	if len(t.chunks) == 0 {
+		return nil
+	}
+	return t.chunks[0]
+}
+
+// markFlushed records that the first batches of a chunk are in the file. The chunk leaves the tail once all are.
+func (t *tail) markFlushed(c *chunk, batches int) {
+	c.flushed = batches
+	if batches < len(c.batches) || t.oldest() != c {
+		return
+	}
+	c.release()
+	t.chunks[0] = nil
+	t.chunks = t.chunks[1:]
+}
+
+// unflushedBytes returns the size of the unflushed batches that end after an offset.
+func (t *tail) unflushedBytes(after int64) int64 {
+	var n int64
+	for _, c := range t.chunks {
+		for _, b := range c.batches[c.flushed:] {
+			if b.last > after {
+				n += int64(b.to - b.from)
+			}
+		}
+	}
+	return n
+}
+
+// truncate drops the batches at or after an offset.
+func (t *tail) truncate(from int64) {
+	for n := len(t.chunks); n > 0; n-- {
+		c := t.chunks[n-1]
+		// buf is not shortened, because the WAL or a reader may still be using the bytes of the dropped batches.
+		for len(c.batches) > 0 && c.batches[len(c.batches)-1].base >= from {
+			c.batches = c.batches[:len(c.batches)-1]
+			c.sealed = true // a further batch would not be adjacent to the last one in buf
+		}
+		// Every chunk in the tail must have an unflushed batch, so a chunk without one is dropped.
+		if len(c.batches) > c.flushed {
+			return
+		}
+		t.chunks = t.chunks[:n-1]
+		c.release()
+	}
+}
+
+// rollBack undoes an append and all later ones, with their rolls.
+func (t *tail) rollBack(w *pendingWrite) {
+	t.truncate(w.base)
+	t.active = w.prevActive
+	// An append that is staged for the BulkWriter has the maximum LSN, so its roll is included.
+	for n := len(t.rolls); n > 0 && t.rolls[n-1].write.lsn >= w.lsn; n-- {
+		t.rolls = t.rolls[:n-1]
+	}
+}
+
+// release drops all chunks.
+func (t *tail) release() {
+	for _, c := range t.chunks {
+		c.release()
+	}
+	t.chunks = nil
+}
+
+// beginRoll makes further batches go to a new segment, whose files the flusher creates later.
+func (t *tail) beginRoll(r pendingRoll) {
+	t.rolls = append(t.rolls, r)
+	t.active = activeSegment{base: r.base, firstTimestamp: -1, index: r.index}
+}
+
+// nextRoll returns the oldest roll whose files do not exist yet.
+func (t *tail) nextRoll() (r pendingRoll, ok bool) {
+	if len(t.rolls) == 0 {
+		return pendingRoll{}, false
+	}
+	return t.rolls[0], true
+}
+
+// finishRoll records that the files of nextRoll exist. There is none if the log went offline in the meantime.
+func (t *tail) finishRoll() { t.rolls = t.rolls[min(1, len(t.rolls)):] }
 
 // mustRoll follows Kafka's LogSegment.shouldRoll. A segment is full by its size, by the time between its first batch
 // and h, by the size of its indexes, or because relative offsets end at 2^31-1. An empty segment rolls only for the
@@ -68,24 +152,6 @@ func (s *activeSegment) addBatch(size int64, h *batch.Header) {
 	}
 	s.size += size
 	s.sinceIndex += size
-}
-
-// truncateTailLocked drops the batches at or after an offset from memory.
-func (l *Log) truncateTailLocked(from int64) {
-	for n := len(l.tail); n > 0; n-- {
-		c := l.tail[n-1]
-		// buf is not shortened, because the WAL or a reader may still be using the bytes of the dropped batches.
-		for len(c.batches) > 0 && c.batches[len(c.batches)-1].base >= from {
-			c.batches = c.batches[:len(c.batches)-1]
-			c.sealed = true // a further batch would not be adjacent to the last one in buf
-		}
-		// Every chunk in the tail must have an unflushed batch, so a chunk without one is dropped.
-		if len(c.batches) > c.flushed {
-			return
-		}
-		l.tail = l.tail[:n-1]
-		c.release()
-	}
 }
 
 // activeSegment tracks the segment that appends go to, in order to decide when to roll. It includes batches that have
@@ -144,6 +210,9 @@ func (c *chunk) release() {
 }
 
 func (c *chunk) freeBytes() int { return cap(c.buf) - len(c.buf) }
+
+// firstUnflushed returns the base offset of the first batch that is not in the file.
+func (c *chunk) firstUnflushed() int64 { return c.batches[c.flushed].base }
 
 // end returns the offset after the last batch.
 func (c *chunk) end() int64 { return c.batches[len(c.batches)-1].last + 1 }

@@ -89,7 +89,7 @@ func (l *Log) findTruncationPoint(
 	offset int64,
 ) (segs []*segment.Segment, kept []logstate.SegmentState, newEnd int64, err error) {
 	l.mu.Lock()
-	segs = slices.Clone(l.segments)
+	segs = slices.Clone(l.segments.all)
 	l.mu.Unlock()
 	states := make([]logstate.SegmentState, len(segs))
 	for i, s := range segs {
@@ -130,26 +130,28 @@ func (l *Log) truncateFiles(offset int64) error {
 		logdir.UpdateTxnIndexes(l.env.FS, l.dir, kept, since, p.Aborted(newEnd), &l.sums))
 	p.DropAborted(newEnd)
 	l.compactedBelow.Store(min(l.compactedBelow.Load(), newEnd))
-	l.cleanedTo, l.segmentsRewritten = min(l.cleanedTo, newEnd), true
+	l.cleanedTo = min(l.cleanedTo, newEnd)
+	l.segmentsRewritten = true
 	l.mu.Lock()
-	l.invalidateTxnIndexesLocked()
-	l.truncations++
+	l.segments.truncate(segs[:len(kept)])
 	if newEnd == l.logStart {
 		l.keptRecords = keptRecords{keptStart: newEnd} // the batch that held the log start may be gone
 	}
-	l.segments = segs[:len(kept)]
-	l.logEnd, l.syncedEnd, l.flushedEnd, l.tailBlock = newEnd, newEnd, newEnd, nil
+	l.logEnd = newEnd
+	l.syncedEnd = newEnd
+	l.flushedEnd = newEnd
+	l.tailBlock = nil
 	l.highWatermark = min(l.highWatermark, newEnd)
 	if l.hwLimit != unreplicated {
 		// What the ISR confirmed after newEnd refers to records that are now gone.
 		l.hwLimit = min(l.hwLimit, newEnd)
 	}
-	l.producers = p
+	l.producers.replace(p)
 	l.epochs = logstate.TrimEpochs(l.epochs, l.logStart, newEnd)
-	l.truncating, l.dirty = false, true
+	l.truncating = false
 	// Resetting checkpointedLSN keeps the next checkpoint from reusing the producer state of the last one.
 	l.checkpointedLSN = 0
-	ready := l.failAppendsLocked(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1},
+	ready := l.waiters.failAppends(nil, -1, Appended{Base: -1, Last: -1, AppendTime: -1},
 		fmt.Errorf("%s was truncated: %w", l.name, ErrFencedLeaderEpoch))
 	l.notifyLocked()
 	l.mu.Unlock()

@@ -26,8 +26,8 @@ func TestCutToEmptySegment(t *testing.T) {
 	}
 	want := readValues(t, l)
 	again, rp := r.reopen(st, cfg)
-	if got := readValues(t, again); !slices.Equal(got, want) || len(again.segments) != 1 || len(rp.Findings()) > 0 {
-		t.Fatalf("%v in %d segments, want %v in one; found %v", got, len(again.segments), want, rp.Findings())
+	if got := readValues(t, again); !slices.Equal(got, want) || len(again.segments.all) != 1 || len(rp.Findings()) > 0 {
+		t.Fatalf("%v in %d segments, want %v in one; found %v", got, len(again.segments.all), want, rp.Findings())
 	}
 }
 

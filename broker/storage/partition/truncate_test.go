@@ -172,7 +172,7 @@ func TestTornBlockAfterATruncation(t *testing.T) {
 			continue
 		}
 		// Simulate a torn write that corrupts a payload byte of the segment's first batch.
-		path := l.path(logdir.LogName(l.segments[len(l.segments)-1].BaseOffset()))
+		path := l.path(logdir.LogName(l.segments.last().BaseOffset()))
 		if err := r.fs.Flip(path, 70, 1); err != nil {
 			t.Fatal(err)
 		}

@@ -55,8 +55,8 @@ func TestCompactionLags(t *testing.T) {
 		}
 		return readValues(t, l)
 	}
-	if got := clean(1001); len(got) != 2 || len(l.segments) != 2 {
-		t.Errorf("within min.compaction.lag.ms: %v in %d segments", got, len(l.segments))
+	if got := clean(1001); len(got) != 2 || len(l.segments.all) != 2 {
+		t.Errorf("within min.compaction.lag.ms: %v in %d segments", got, len(l.segments.all))
 	}
 	if got := clean(1401); !slices.Equal(got, []string{"1:new"}) || paced == 0 {
 		t.Errorf("after it: %v, %d bytes were paced", got, paced)

@@ -4,20 +4,34 @@ package partition
 //
 // Every waiting request is completed exactly once. Its callback is collected under mu and runs after mu is released.
 type waiters struct {
-	awaitingCommit []*pendingWrite         // appends that wait for the high watermark, ordered by end offset
-	awaitingSync   []*pendingWrite         // acks=1 appends to a replicated log, ordered by end offset
-	awaitingDelete []*pendingDeletion      // DeleteRecords requests that wait for the ISR
-	observer       Observer                // may be nil
-	watchers       map[chan<- struct{}]int // number of Watch calls for each channel
+	forCommit appendQueue             // appends that wait for the high watermark
+	forSync   appendQueue             // acks=1 appends to a replicated log, which wait for the local fsync
+	deletions []*pendingDeletion      // DeleteRecords requests that wait for the ISR
+	observer  Observer                // may be nil
+	watchers  map[chan<- struct{}]int // number of Watch calls for each channel
 }
 
-// waitListLocked returns the list in which an append waits for completion. local means acks=1.
-func (l *Log) waitListLocked(local bool) *[]*pendingWrite {
-	if local && l.hwLimit != unreplicated {
-		return &l.awaitingSync
+// appendQueue holds waiting appends, ordered by their end offset.
+type appendQueue []*pendingWrite
+
+// popUpTo removes and returns the first append if it ends at or before an offset, and otherwise returns nil.
+func (q *appendQueue) popUpTo(offset int64) *pendingWrite {
+	if len(*q) == 0 || (*q)[0].end > offset {
+		return nil
 	}
-	// Without other replicas the high watermark follows the fsync, so one list serves both cases.
-	return &l.awaitingCommit
+	first := (*q)[0]
+	(*q)[0] = nil
+	*q = (*q)[1:]
+	return first
+}
+
+// queueLocked returns the queue in which an append waits for completion. local means acks=1.
+func (l *Log) queueLocked(local bool) *appendQueue {
+	if local && l.hwLimit != unreplicated {
+		return &l.waiters.forSync
+	}
+	// Without other replicas the high watermark follows the fsync, so one queue serves both cases.
+	return &l.waiters.forCommit
 }
 
 // completion is a callback that is due. It runs after mu has been released.
@@ -35,30 +49,22 @@ func (c completions) run() {
 	}
 }
 
-// completeAppendsLocked adds the callbacks of the appends that end at or before upTo to ready, and returns the appends
-// that still wait.
-func (l *Log) completeAppendsLocked(
-	waiting []*pendingWrite, upTo int64, ready completions,
-) ([]*pendingWrite, completions) {
-	n := 0
-	for n < len(waiting) && waiting[n].end <= upTo {
-		t := waiting[n]
+// completeAppendsLocked removes the appends that end at or before upTo from a queue, and adds their callbacks to ready.
+func (l *Log) completeAppendsLocked(ready completions, queue *appendQueue, upTo int64) completions {
+	for t := queue.popUpTo(upTo); t != nil; t = queue.popUpTo(upTo) {
 		t.result.LogStart = l.logStart
 		if t.clientBytes > 0 {
 			l.producedRecords += uint64(t.end - t.base)
 			l.producedBytes += uint64(t.clientBytes)
 		}
 		ready = append(ready, completion{t.done, t.result, nil})
-		n++
 	}
-	clear(waiting[:n])
-	return waiting[n:], ready
+	return ready
 }
 
-// failAppendsLocked removes the waiting appends that end after an offset, and adds their callbacks, with an error, to
-// ready.
-func (l *Log) failAppendsLocked(ready completions, above int64, result Appended, cause error) completions {
-	for _, waiting := range []*[]*pendingWrite{&l.awaitingCommit, &l.awaitingSync} {
+// failAppends removes the waiting appends that end after an offset, and adds their callbacks, with an error, to ready.
+func (w *waiters) failAppends(ready completions, above int64, result Appended, cause error) completions {
+	for _, waiting := range []*appendQueue{&w.forCommit, &w.forSync} {
 		n := len(*waiting)
 		for n > 0 && (*waiting)[n-1].end > above {
 			n--
@@ -72,30 +78,65 @@ func (l *Log) failAppendsLocked(ready completions, above int64, result Appended,
 	return ready
 }
 
-// Watch sends on ch, without blocking, whenever the high watermark or the log start moves, a leader epoch begins, or
-// the log is truncated, goes offline, is deleted or is closed.
-func (l *Log) Watch(ch chan<- struct{}) (cancel func()) {
-	l.mu.Lock()
-	l.watchers[ch]++
-	l.mu.Unlock()
-	return func() {
-		l.mu.Lock()
-		l.watchers[ch]--
-		if l.watchers[ch] == 0 {
-			delete(l.watchers, ch)
+// completeDeletions removes the deletions that do not go beyond confirmedStart, and adds their callbacks to ready.
+func (w *waiters) completeDeletions(ready completions, confirmedStart, logStart int64) completions {
+	waiting := w.deletions[:0]
+	for _, d := range w.deletions {
+		if d.to > confirmedStart {
+			waiting = append(waiting, d)
+			continue
 		}
-		l.mu.Unlock()
+		ready = append(ready, completion{done: func(Appended, error) { d.done(logStart, nil) }})
+	}
+	clear(w.deletions[len(waiting):])
+	w.deletions = waiting
+	return ready
+}
+
+// failDeletions removes all waiting deletions, and adds their callbacks, with an error, to ready.
+func (w *waiters) failDeletions(ready completions, cause error) completions {
+	for _, d := range w.deletions {
+		ready = append(ready, completion{done: func(Appended, error) { d.done(-1, cause) }})
+	}
+	w.deletions = nil
+	return ready
+}
+
+// addWatcher registers a channel for wakeWatchers. It stays registered until removeWatcher was called as often.
+func (w *waiters) addWatcher(ch chan<- struct{}) { w.watchers[ch]++ }
+
+func (w *waiters) removeWatcher(ch chan<- struct{}) {
+	w.watchers[ch]--
+	if w.watchers[ch] == 0 {
+		delete(w.watchers, ch)
 	}
 }
 
-// notifyLocked wakes the watchers and the goroutines that wait on cond.
-func (l *Log) notifyLocked() {
-	for ch := range l.watchers {
+func (w *waiters) wakeWatchers() {
+	for ch := range w.watchers {
 		// The send must not block while mu is held. A watcher whose channel is full already has a wakeup pending.
 		select {
 		case ch <- struct{}{}:
 		default:
 		}
 	}
+}
+
+// Watch sends on ch, without blocking, whenever the high watermark or the log start moves, a leader epoch begins, or
+// the log is truncated, goes offline, is deleted or is closed.
+func (l *Log) Watch(ch chan<- struct{}) (cancel func()) {
+	l.mu.Lock()
+	l.waiters.addWatcher(ch)
+	l.mu.Unlock()
+	return func() {
+		l.mu.Lock()
+		l.waiters.removeWatcher(ch)
+		l.mu.Unlock()
+	}
+}
+
+// notifyLocked wakes the watchers and the goroutines that wait on cond.
+func (l *Log) notifyLocked() {
+	l.waiters.wakeWatchers()
 	l.cond.Broadcast()
 }
