@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Admin implements the operations that change the cluster metadata on behalf of clients. Each one validates a request
@@ -21,6 +22,9 @@ type Admin struct {
 	replication *serving.Replication
 	trash       *trash.Trash
 }
+
+// finalizeStep is the next step for an operation that needs a feature which the cluster has not finalized.
+var finalizeStep = advice.Command("cluster finalize")
 
 // FeatureUpdate requests a level for a feature of the cluster. Level 0 disables the feature.
 type FeatureUpdate struct {

@@ -62,7 +62,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, resource int8, name string, op
 			return node.Errorf(kerr.InvalidRequest, "a group needs a name")
 		case meta.Image().Format < metapb.FeatureFormat:
 			return node.Errorf(kerr.InvalidRequest,
-				"groups have no settings before group.version is finalized: chronik cluster finalize")
+				"groups have no settings before group.version is finalized: %s", finalizeStep)
 		}
 		command.Resource = &metapb.AlterConfigs_Group{Group: name}
 		sets, command.Deletes, err = meta.Config().AlterGroup(meta.Image().GroupConfigs[name], ops)

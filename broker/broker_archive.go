@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // ArchiveOptions let a test replace the surroundings of the archiver. The zero value uses the node's settings.
@@ -140,7 +141,7 @@ func (b *Broker) missingArchiveConditions() []condition.Condition {
 		Text: fmt.Sprintf("no backup is written: the cluster has an archive, but node %d has no chronik.archive.url",
 			b.env.NodeID),
 		Next: "set chronik.archive.url on every node; to do without a backup, run: " +
-			"chronik config set cluster chronik.archive.enable=false",
+			advice.Command("config set", "cluster", "chronik.archive.enable=false").Line(),
 	}}
 }
 

@@ -148,7 +148,7 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	// transport drops Raft messages to members that the guard has not checked yet, so Raft can start now.
 	node, err := consensus.Start(ctx, o)
 	if errors.Is(err, raftlog.ErrMissing) {
-		err = fmt.Errorf("%w; restore it, or run chronik repair plan %s", err, advice.Quote(b.env.Dir.Path()))
+		err = fmt.Errorf("%w; restore it, or run %s", err, advice.Command("repair plan", b.env.Dir.Path()))
 	}
 	if err != nil {
 		return fmt.Errorf("controller quorum: %w", err)

@@ -59,7 +59,7 @@ func (b *Broker) Operate(ctx context.Context, req *operation.Request) ([]byte, e
 	}
 	if b.Image().Features[metadata.BackupVersion] == 0 && req.Name != operation.PreviewDeletion {
 		return nil, node.Errorf(kerr.InvalidRequest, "the feature %s is not finalized: upgrade all nodes, "+
-			"then run chronik cluster finalize", metadata.BackupVersion)
+			"then run %s", metadata.BackupVersion, finalizeStep)
 	}
 	result, err := handler(ctx, req.Arguments, req.Apply)
 	if err != nil {

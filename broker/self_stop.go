@@ -48,7 +48,7 @@ func (b *Broker) reportStop(ctx context.Context, cause error) {
 	if b.explain != nil {
 		cause = b.explain(cause)
 	}
-	next := "chronik doctor " + advice.Quote(b.env.AbsoluteDataDir())
+	next := advice.Command("doctor", b.env.AbsoluteDataDir()).Line()
 	stop := datadir.NewStop(reason, cause, next, b.env.Dir.Identity().MemberID, b.meta.RecoveryEpoch())
 	if err := b.env.Dir.ReportStop(stop); err != nil {
 		b.incidents.LogWriteFailure(err)

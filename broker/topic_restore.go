@@ -21,6 +21,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -69,8 +70,8 @@ func (b *Broker) restoreTopic(
 	for _, t := range restoringTopics(image, args.Name) {
 		if !bytes.Equal(t.ID[8:], id[8:]) || (t.Feed != nil && t.Feed.Failure != "") {
 			return result, node.Errorf(kerr.PolicyViolation, "another restore to the name %s has not finished; repeat its "+
-				"command with the same point, or discard it with 'chronik topic restore %[1]s --cancel --apply'",
-				args.Name)
+				"command with the same point, or discard it with %s",
+				args.Name, advice.Command("topic restore", args.Name).Switch("--cancel", "--apply").Quoted())
 		}
 		result.ID, result.Replicas = ident.Base64(t.ID), len(t.Partitions[0].Replicas)
 	}
@@ -101,8 +102,8 @@ func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *opera
 	}
 	if result.Replicas < t.Replicas {
 		result.Description = append(result.Description, fmt.Sprintf("the topic had %d replicas, but only %s can take "+
-			"one; when there are more nodes, run: chronik partition reassign plan --topic %s --replicas %[1]d",
-			t.Replicas, humanize.Count(len(nodes), "node"), name))
+			"one; when there are more nodes, run: %s", t.Replicas, humanize.Count(len(nodes), "node"),
+			advice.Command("partition reassign plan").Flag("--topic", name).Flag("--replicas", t.Replicas)))
 	}
 	result.NodeBytes = map[int32]int64{}
 	var down []int32
@@ -123,8 +124,8 @@ func (b *Broker) placeRestoredTopic(t *restore.Topic, name string, result *opera
 	// The takeover waits for as many filled replicas as a producer would need.
 	if needed := min(int(b.Config().Topic(t.Settings()).MinInsyncReplicas), result.Replicas); fewestLive < needed {
 		return nil, node.Errorf(kerr.PolicyViolation, "the topic needs %d live replicas (min.insync.replicas) and would "+
-			"have %d; start the nodes %v, or remove those that are lost with 'chronik cluster remove-node'", needed,
-			fewestLive, down)
+			"have %d; start the nodes %v, or remove those that are lost with %s", needed,
+			fewestLive, down, advice.Command("cluster remove-node").Quoted())
 	}
 	for _, node := range down {
 		result.Description = append(result.Description, fmt.Sprintf("node %d is down, so its disk space is unknown; "+

@@ -107,12 +107,12 @@ func (e *Env) UpdatePeerAddresses(image *metadata.Image) {
 }
 
 // StatusCommand is the next step for a problem that involves several nodes.
-const StatusCommand = "chronik cluster status"
+var StatusCommand = advice.Command("cluster status").Line()
 
 // DoctorCommand returns the next step after corruption. An operator may read it elsewhere and later, so it has an
 // absolute path and works whether or not the node is running.
 func (e *Env) DoctorCommand() string {
-	return "chronik doctor --live " + advice.Quote(e.AbsoluteDataDir())
+	return advice.Command("doctor").Switch("--live").Arg(e.AbsoluteDataDir()).Line()
 }
 
 // AbsoluteDataDir returns the path of the data directory for use in a command on this machine.

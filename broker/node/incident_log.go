@@ -75,7 +75,7 @@ func (l *IncidentLog) ReportStateLoss(subdir, keptIn, message string, cause erro
 	next := l.DoctorCommand()
 	if keptIn != "" {
 		message += "; the remaining files are in " + keptIn
-		next = "ls -l " + advice.Quote(l.Dir.Path(filepath.Dir(keptIn)))
+		next = advice.Program("ls -l", l.Dir.Path(filepath.Dir(keptIn))).Line()
 	}
 	l.Logger.Warn(message, "cause", cause)
 	_, err := l.Dir.ReportEvent(datadir.Incident{

@@ -194,7 +194,7 @@ func (r *Reconciler) quarantineLog(l *partition.Log, image *metadata.Image) erro
 		r.incidents.Report(partition.Incident{
 			Class: "partition-moved", Partition: l.Name(),
 			Message: fmt.Sprintf("%s was moved to %s: %s", l.Name(), movedTo, reason),
-			Next:    "chronik wal dump --records " + advice.Quote(r.Dir.Path(movedTo)),
+			Next:    advice.Command("wal dump").Switch("--records").Arg(r.Dir.Path(movedTo)).Line(),
 		})
 	}
 	// The WAL records the drop last, because after that a startup would delete a directory that is still in topics/.

@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // StopError means that the store does not hold this cluster's archive, or that another cluster writes to it. The writer
@@ -26,8 +27,8 @@ type StopError struct {
 
 func (e *StopError) Error() string { return e.Reason }
 
-const (
-	takeOverCommand = "chronik archive take-over"
+var (
+	takeOverCommand = advice.Command("archive take-over").Line()
 	beginElsewhere  = "set chronik.archive.url to an empty location and run " + takeOverCommand
 )
 

@@ -13,15 +13,19 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/internal/advice"
 )
 
 const (
-	statusCommand   = condition.ArchiveStatusCommand
-	finalizeCommand = "chronik cluster finalize"
-	notFinalized    = "the cluster has not finalized the feature chronik.backup.version"
-	disabled        = "chronik.archive.enable is false for the cluster, so the records of no topic are archived"
-	enableOrEnd     = "run chronik config set cluster chronik.archive.enable=true; to do without a backup, remove " +
-		"chronik.archive.url on every node"
+	notFinalized = "the cluster has not finalized the feature chronik.backup.version"
+	disabled     = "chronik.archive.enable is false for the cluster, so the records of no topic are archived"
+)
+
+var (
+	statusCommand   = advice.Command("archive status").Line()
+	finalizeCommand = advice.Command("cluster finalize").Line()
+	enableOrEnd     = fmt.Sprintf("run %s; to do without a backup, remove chronik.archive.url on every node",
+		advice.Command("config set", "cluster", "chronik.archive.enable=true"))
 )
 
 // Status is the state of the archive, as one node knows it.

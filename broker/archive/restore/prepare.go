@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -65,7 +66,7 @@ func Prepare(ctx context.Context, s store.Store, r Request) (*Plan, error) {
 	}
 	if p.Notes = c.notes; r.Behind != nil && r.When == (When{}) && c.point == a.Summary().Newest.Number {
 		p.Notes = append(p.Notes, fmt.Sprintf("the archive is behind the cluster (%v), so the point may lack later "+
-			"records; 'chronik archive status' shows how far", r.Behind))
+			"records; %s shows how far", r.Behind, advice.Command("archive status").Quoted()))
 	}
 	if r.When.Topic != "" {
 		err = p.findCut(ctx, c.cut, r.When.Offset)
@@ -243,7 +244,8 @@ func (p *Plan) checkAge(r Request) error {
 	}
 	if p.Point == p.archive.Summary().Newest.Number {
 		cause = "the archive ends at " + formatTime(p.Age.LacksAfter)
-		consent += "; if the cluster is still running, run 'chronik archive status --wait 1m' and try again"
+		wait := advice.Command("archive status").Flag("--wait", "1m")
+		consent += "; if the cluster is still running, run " + wait.Quoted() + " and try again"
 	}
 	return rejectf("%s; point %d (%s) is %s older than %s, and %s; to restore that point, use %s", cause, p.Point,
 		formatTime(p.Time), formatSeconds(p.Age.Seconds), formatTime(p.Age.Requested), lacks, consent)

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
 
@@ -225,9 +226,10 @@ func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, to
 			"their own settings", "topics", humanize.FirstFew(pinned, maxNamedTopics))
 	}
 	if len(reduced) > 0 {
+		plan := advice.Command("partition reassign plan").Flag("--topic", "TOPIC").Flag("--replicas", "N")
 		j.Logger.Warn("these topics get fewer replicas than they had, because the cluster has too few nodes",
 			"topics", humanize.FirstFew(reduced, maxNamedTopics),
-			"next", "add nodes, then run for each topic: chronik partition reassign plan --topic TOPIC --replicas N")
+			"next", plan.Because("add nodes, then run for each topic"))
 	}
 	for i, outcome := range j.meta.CommitAll(ctx, commands) {
 		if outcome.Err != nil {

@@ -20,6 +20,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -255,9 +256,11 @@ func (r *Restorer) CheckAfterDamage(ctx context.Context, url string, err error) 
 		return ""
 	}
 	if r.archiver.Check(ctx) != nil {
-		return "; to have the cluster upload again what it still has, run: chronik archive check --wait 1h"
+		check := advice.Command("archive check").Flag("--wait", "1h")
+		return "; to have the cluster upload again what it still has, run: " + check.Line()
 	}
-	return "; the cluster now checks its archive and uploads again what it still has; next: chronik archive status"
+	return "; the cluster now checks its archive and uploads again what it still has; next: " +
+		advice.Command("archive status").Line()
 }
 
 // advanceTopics does the next step of the restore of single topics into a live cluster.

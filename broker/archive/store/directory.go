@@ -102,7 +102,7 @@ func (d *directory) checkRoot() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		hint := "check the path, and that its file system is mounted"
 		if !d.options.ReadOnly {
-			hint += ", or create it for a new archive: mkdir -p " + advice.Quote(d.root)
+			hint += ", or create it for a new archive: " + advice.Program("mkdir -p", d.root).Line()
 		}
 		return describe(fs.ErrNotExist, "the directory does not exist; %s", hint)
 	} else if err == nil && !info.IsDir() {

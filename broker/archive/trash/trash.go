@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -220,7 +221,7 @@ func (tr *Trash) PurgeEarly(ctx context.Context, t *metadata.Topic, reason strin
 		return nil
 	}
 	tr.incidents.Report(partition.Incident{
-		Class: "trash-purged", Partition: t.Hidden.Name, Next: "chronik undelete",
+		Class: "trash-purged", Partition: t.Hidden.Name, Next: advice.Command("undelete").Line(),
 		Message: fmt.Sprintf("the deleted topic %s (ID %s) can no longer be undeleted, because %s", t.Hidden.Name,
 			ident.Base64(t.ID), reason),
 	})

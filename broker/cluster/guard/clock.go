@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Clock decides whether the wall clock can be trusted. Everything that deletes data because of its age calls
@@ -57,7 +58,8 @@ func (c *Clock) Status() ClockStatus {
 }
 
 func describePause(p controller.ClockPause) ClockStatus {
-	const confirm = "chronik config set cluster chronik.clock.confirmed=$(date -u +%FT%TZ)"
+	confirm := advice.Command("config set", "cluster",
+		advice.Verbatim("chronik.clock.confirmed=$(date -u +%FT%TZ)")).Line()
 	switch {
 	case p.SkewMs != 0:
 		return ClockStatus{p.String(), true,

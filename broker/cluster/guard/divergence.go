@@ -27,5 +27,5 @@ func (e *recordedDivergence) Unwrap() error { return consensus.ErrDiverged }
 // adviseOnDivergence adds the next step to consensus.ErrDiverged.
 func (g *Directory) adviseOnDivergence(err error) error {
 	return fmt.Errorf("%w; keep this data directory, which may be the only one with some acknowledged records, and "+
-		"run: chronik doctor %s", err, advice.Quote(g.AbsoluteDataDir()))
+		"run: %s", err, advice.Command("doctor", g.AbsoluteDataDir()))
 }

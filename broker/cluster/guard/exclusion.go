@@ -66,10 +66,11 @@ func (g *Directory) HandleOutdated(by peer.Node) {
 	dir := advice.Quote(g.Dir.Path())
 	reason := fmt.Sprintf("cluster %s lost the majority of its nodes and was recovered without this one, "+
 		"according to node %d at %s (recovery epoch %d; %s is at epoch %d). No record here was removed. "+
-		"If the recovery plan lists this node as a survivor, run chronik recover apply %s PLAN; "+
+		"If the recovery plan lists this node as a survivor, run %s; "+
 		"otherwise keep the directory for the records that only it may have (chronik wal replay), "+
 		"and start the node with an empty one: it joins as a new member",
-		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, g.meta.LocalNode().Recovery.Epoch, dir)
+		by.ClusterID, by.ID, by.Address, by.Recovery.Epoch, dir, g.meta.LocalNode().Recovery.Epoch,
+		advice.Command("recover apply", g.Dir.Path(), "PLAN"))
 	// Several peers may report the recovery. The marker is written before the node fails, so that a restart stays
 	// excluded.
 	g.excludeOnce.Do(func() {
@@ -210,7 +211,7 @@ func (g *Directory) CheckRemoved(results []ProbeResult) error {
 	switch {
 	case len(withOtherLeader) >= 2:
 		cause = fmt.Errorf(
-			"%w: raft/ describes a cluster of one, but nodes %v of the same cluster have their own leader",
+			"%w: raft/ describes a cluster of one, but nodes %v of the same cluster have their own active controller",
 			ErrRolledBack, slices.Sorted(maps.Keys(withOtherLeader)))
 	case len(removedBy) >= threshold && !g.life.IsRegistered():
 		// Only a node that is still starting suspends itself, and then rejoins. One that has registered was removed

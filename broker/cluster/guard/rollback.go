@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // A member whose Raft log was rolled back has lost votes and acknowledgements. It is suspended: it exchanges no Raft
@@ -131,10 +132,11 @@ func (g *Directory) awaitRejoinOrResume(ctx context.Context) error {
 				"the cluster continues with the newest metadata that any of them has", cause)
 			return nil
 		}
-		g.incidents.WarnOnce("this node does not vote, and waits until the other nodes have elected a leader",
+		g.incidents.WarnOnce("this node does not vote, and waits until the other nodes have elected a controller",
 			cause.Error(),
-			"start all other nodes. If they still elect no leader, stop all nodes and run `chronik recover collect "+
-				"DIR --out survivors.json` on those that do not log this warning")
+			"start all other nodes. If they still elect no controller, stop all nodes and run "+
+				advice.Command("recover collect", "DIR").Flag("--out", "survivors.json").Quoted()+
+				" on those that do not log this warning")
 		select {
 		case <-ctx.Done():
 			return errors.Join(cause, context.Cause(ctx))
@@ -178,9 +180,9 @@ func (g *Directory) AwaitOtherLeader(ctx context.Context, cause error) error {
 				return nil
 			}
 		}
-		g.incidents.WarnOnce("this node keeps its damaged Raft state until the other nodes have elected a leader",
+		g.incidents.WarnOnce("this node keeps its damaged Raft state until the other nodes have elected a controller",
 			cause.Error(),
-			"start all other nodes. If they still elect no leader, stop all nodes and see `chronik recover --help`")
+			"start all other nodes. If they still elect no controller, stop all nodes and see `chronik recover --help`")
 		select {
 		case <-ctx.Done():
 			return errors.Join(cause, context.Cause(ctx))
@@ -314,7 +316,7 @@ func (g *Directory) CheckSingleVoterRollback(logs []*partition.Log) error {
 			Reason: fmt.Sprintf("partition %s-%d was created at index %d, but the metadata ends at index %d and has "+
 				"neither its topic nor a deletion of it", id.Topic, id.Partition, id.RaftIndex, image.LastCommand),
 			Lost: "at least the metadata of that topic",
-			Next: fmt.Sprintf("the partition was not changed; run `chronik raft verify %s`", g.Dir.Path()),
+			Next: "the partition was not changed; run " + advice.Command("raft verify", g.Dir.Path()).Quoted(),
 		}
 	}
 	return nil

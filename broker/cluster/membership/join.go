@@ -169,12 +169,13 @@ func (m *Manager) HandleJoin(ctx context.Context, from peer.Node) (*peerpb.JoinR
 				ClusterId: m.ClusterID(), Leader: status.Leader, LeaderAddress: leader.Peer,
 			}, nil
 		case wasVoter(image, voters, from):
-			return reject("the cluster has no leader, and the disk that node %d lost had one of %d votes: "+
+			return reject("the cluster has no active controller, and the disk that node %d lost had one of %d votes: "+
 				"start the other voters; if their disks are lost too, the remaining nodes can continue without them: "+
-				"stop node %d, then chronik recover collect %s --out survivors.json",
-				from.ID, len(voters), m.NodeID, advice.Quote(m.Dir.Path()))
+				"stop node %d, then %s",
+				from.ID, len(voters), m.NodeID,
+				advice.Command("recover collect", m.Dir.Path()).Flag("--out", "survivors.json"))
 		}
-		return reject("the cluster has no leader at the moment")
+		return reject("the cluster has no active controller at the moment")
 	}
 	old := image.Brokers[from.ID]
 	oldIsLive := old != nil && !old.Fenced

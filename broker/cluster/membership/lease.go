@@ -153,7 +153,7 @@ func (l *Lease) requestLease(ctx context.Context, brokerEpoch int64) (time.Durat
 		return l.controller.HandleHeartbeat(ctx, l.NodeID, brokerEpoch)
 	}
 	if status.Leader == 0 {
-		return 0, errors.New("the controller quorum has no leader")
+		return 0, errors.New("the cluster has no active controller")
 	}
 	response, err := l.Network.Beat(ctx, status.Leader, &peerpb.BeatRequest{
 		NodeId: l.NodeID, BrokerEpoch: brokerEpoch, DiskFull: l.space.IsFull(l.NodeID),

@@ -69,7 +69,7 @@ func (r *Registrar) AwaitController(ctx context.Context) error {
 		case <-r.life.Failed():
 			return r.life.Err()
 		case <-ctx.Done():
-			return fmt.Errorf("register broker %d: the cluster has no leader: %w", r.NodeID, ctx.Err())
+			return fmt.Errorf("register broker %d: the cluster has no active controller: %w", r.NodeID, ctx.Err())
 		}
 	}
 	return nil

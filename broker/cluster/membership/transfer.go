@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // ControlledShutdown moves all leaderships of this node to other nodes before it stops. When it returns true, the new
@@ -145,8 +146,9 @@ func (m *Manager) TransferLeadership(ctx context.Context, nodeID int32) error {
 	case target.Member == status.MemberID:
 		return nil
 	case slices.Contains(planRetirement(m.meta.Image(), status.ConfState, target.Member, nil).members, target.Member):
-		return node.Errorf(kerr.EligibleLeadersNotAvailable, "node %d is drained and must not vote; to use it again: "+
-			"chronik config unset broker %[1]d %s", nodeID, metadata.CordonKey)
+		return node.Errorf(kerr.EligibleLeadersNotAvailable,
+			"node %d is drained and must not vote; to use it again: %s",
+			nodeID, advice.Command("config unset", "broker", nodeID, metadata.CordonKey))
 	}
 	// Raft transfers the leadership only to a voter. A learner is promoted first, and only if it has caught up, because
 	// a lagging voter delays commits.
@@ -168,6 +170,6 @@ func (m *Manager) TransferLeadership(ctx context.Context, nodeID int32) error {
 			return node.AsError(err)
 		}
 	}
-	m.Logger.Info("transferring the leadership of the controller quorum", "node", nodeID)
+	m.Logger.Info("making another node the active controller", "node", nodeID)
 	return node.AsErrorOrNil(raft.TransferLeadership(ctx, target.Member))
 }

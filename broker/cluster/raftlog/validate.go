@@ -271,7 +271,7 @@ func (l *loader) resetLog(entry *LogEntry) {
 func (l *loader) damageError(file string, offset int64, reason, lost string) *DamageError {
 	return &DamageError{
 		File: file, Offset: offset, Reason: reason, Lost: lost,
-		Next: "chronik doctor " + advice.Quote(filepath.Dir(l.opts.Dir)),
+		Next: advice.Command("doctor", filepath.Dir(l.opts.Dir)).Line(),
 	}
 }
 

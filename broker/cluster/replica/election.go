@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -198,7 +199,7 @@ func (m *Manager) BlockElected(id ident.TopicPartition, leaderEpoch int32, name 
 	// error.
 	if m.Block(b) && d.Obstacle != AbsentReplica {
 		m.opts.Logger.Error("a partition is offline", "partition", name, "cause", b.Reason, "absent", s.Absent,
-			"next", "chronik cluster status")
+			"next", advice.Command("cluster status"))
 	}
 }
 

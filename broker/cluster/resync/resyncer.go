@@ -417,7 +417,7 @@ func (r *Resyncer) reportResynced(done resyncedReplica) {
 	if len(result.Quarantined) > 0 {
 		incident.Evidence = result.Quarantined[0]
 		incident.Message += "; the damaged files are in " + strings.Join(result.Quarantined, ", ")
-		incident.Next = "ls -l " + advice.Quote(r.Dir.Path(filepath.Dir(result.Quarantined[0])))
+		incident.Next = advice.Program("ls -l", r.Dir.Path(filepath.Dir(result.Quarantined[0]))).Line()
 	}
 	r.Logger.Warn("a damaged partition is repaired", "partition", done.name, "leader", done.Leader, "cause", done.cause,
 		"copied", result.Bytes, "afresh", result.FromScratch, "follows_from", end, "kept", result.Quarantined)

@@ -77,7 +77,7 @@ func (r *Replication) BlockedReplicas() []BlockedReplica {
 		b := BlockedReplica{TopicPartition: node.TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
 		switch blocked.Obstacle {
 		case replica.MissingMarker:
-			b.Command = "chronik repair plan " + advice.Quote(r.AbsoluteDataDir())
+			b.Command = advice.Command("repair plan", r.AbsoluteDataDir()).Line()
 		case replica.Failing:
 			b.Command = r.DoctorCommand()
 		}
@@ -132,7 +132,7 @@ func (r *Replication) saveTruncatedRecords(l *partition.Log, t replica.Truncatio
 	r.incidents.Append(datadir.Incident{
 		Class: datadir.Truncated, Topic: id.Topic, TopicID: fmt.Sprintf("%x", id.ID), Partition: id.Partition,
 		FirstOffset: t.From, LastOffset: t.To - 1, Reason: name, Evidence: dir, Message: message,
-		Next: "chronik wal dump --records " + advice.Quote(filepath.Join(r.AbsoluteDataDir(), dir)),
+		Next: advice.Command("wal dump").Switch("--records").Arg(filepath.Join(r.AbsoluteDataDir(), dir)).Line(),
 	})
 	return nil
 }

@@ -121,8 +121,8 @@ func (l *Log) collectAborted(from, upTo int64) ([]segment.AbortedTxn, error) {
 		l.mu.Unlock()
 		// An incomplete list would expose aborted records to a read_committed consumer, so the request fails instead.
 		if index.Unknown {
-			return nil, fmt.Errorf("%s is corrupted and has no checksums; run `chronik doctor --live %s`",
-				l.path(logdir.LogName(s.BaseOffset())), l.dataDir())
+			return nil, fmt.Errorf("%s is corrupted and has no checksums; run %s",
+				l.path(logdir.LogName(s.BaseOffset())), l.doctorStep().Quoted())
 		}
 		// A transaction whose marker precedes from has no records in the range.
 		if index.Size == 0 || index.LastMarker < from {

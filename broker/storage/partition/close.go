@@ -113,7 +113,7 @@ func (l *Log) TakeOffline(reason error) {
 		l.env.Incident(Incident{
 			Class: "partition-stopped", Partition: l.Name(),
 			Message: fmt.Sprintf("partition %s is offline: %v", l.name, reason),
-			Next:    "chronik doctor --live " + l.dataDir(),
+			Next:    l.doctorStep().Line(),
 		})
 	}
 }

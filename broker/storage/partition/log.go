@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Log is one open partition. Its methods are safe for concurrent use. The package comment describes the lock order.
@@ -143,8 +144,10 @@ func (l *Log) sizeLocked() int64 {
 // Err returns why the log is offline, deleted or closed, or nil while it is open.
 func (l *Log) Err() error { l.mu.Lock(); defer l.mu.Unlock(); return l.failure }
 
-// dataDir returns the data directory, for use in messages.
-func (l *Log) dataDir() string { return filepath.Dir(l.env.Dir) }
+// doctorStep returns the next step after damage to the log's files.
+func (l *Log) doctorStep() advice.Step {
+	return advice.Command("doctor").Switch("--live").Arg(filepath.Dir(l.env.Dir))
+}
 
 // checkWritableLocked returns nil if the log accepts appends and other changes.
 func (l *Log) checkWritableLocked() error {
