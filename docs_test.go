@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"chronik.dev/chronik/broker/condition"
 )
 
 var (
@@ -88,6 +90,27 @@ func TestDocNames(t *testing.T) {
 		}
 	}
 }
+
+// TestProblemsAreDocumented compares the table of problems in the manual with the kinds and levels of the health rules.
+func TestProblemsAreDocumented(t *testing.T) {
+	page, err := os.ReadFile("docs/monitoring.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var documented, want []string
+	for _, m := range problemRow.FindAllStringSubmatch(string(page), -1) {
+		documented = append(documented, m[1]+" "+m[2])
+	}
+	for _, kind := range condition.Kinds() {
+		want = append(want, string(kind)+" "+string(kind.Level()))
+	}
+	if !slices.Equal(documented, want) {
+		t.Errorf("docs/monitoring.md lists the problems\n%q\nbut the rules have\n%q", documented, want)
+	}
+}
+
+// problemRow matches a row of the table of problems, and captures the kind and the level.
+var problemRow = regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|[^|]+\\| (bad|warn) \\|")
 
 // avoidedWords are the entries of the glossary in CONTRIBUTING.md that are wrong in every context.
 var avoidedWords = regexp.MustCompile(
