@@ -68,7 +68,9 @@ func (t *tokenSource) subject() string {
 	return claims.Subject
 }
 
-// fetchLocked requests a token with the client credentials grant (RFC 6749, section 4.4).
+// fetchLocked requests a token with the client credentials grant (RFC 6749, section 4.4). It does not use
+// x/oauth2, which percent-encodes the ID and the secret in the header. Kafka's clients send them as they are, and the
+// same properties file must work with both.
 func (t *tokenSource) fetchLocked(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
