@@ -38,7 +38,8 @@ func TestClusterRemarks(t *testing.T) {
 		"no controller": {Cluster{Nodes: []ClusterNode{up}}, 0, LevelCritical, "There is no active controller"},
 	} {
 		o := &Overview{
-			State: Serving, Health: Health{Live: true}, Partitions: PartitionCount{Online: 2}, DiskFullIn: -1,
+			State: Serving, Health: Health{Live: true, Ready: true},
+			Partitions: PartitionCount{Online: 2}, DiskFullIn: -1,
 			Node: &Snapshot{Kafka: "h:9092", Cluster: &c.cluster, Raft: Raft{Leader: c.leader}},
 		}
 		got := diagnose(o, nil)[0]

@@ -58,7 +58,12 @@ func assess(h Health, n *Snapshot, parts []Partition, certificates []Certificate
 		return condition.Merge(found)
 	}
 	facts := clusterFacts(n, parts)
-	facts.Reported = slices.Concat(h.Conditions, condition.Lifecycle(n.NodeID, h.Live, h.Reasons, n.diagnoseStep()))
+	facts.Reported = h.Conditions
+	// The reasons of a node that is ready are those of its failed coordinators, which its conditions include.
+	if !h.Live || !h.Ready {
+		lifecycle := condition.Lifecycle(n.NodeID, h.Live, h.Reasons, n.diagnoseStep())
+		facts.Reported = slices.Concat(h.Conditions, lifecycle)
+	}
 	return condition.Assess(facts).Problems
 }
 

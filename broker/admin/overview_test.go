@@ -42,7 +42,8 @@ var verdictCases = []struct {
 	},
 	{
 		"waiting", serving(func(o *Overview) {
-			o.State, o.Health.Reasons = Waiting, []string{"the node is starting"}
+			o.State = Waiting
+			o.Health = Health{Live: true, Reasons: []string{"the node is starting"}}
 		}), LevelWarning, "The node is starting.",
 	},
 	{
@@ -105,6 +106,17 @@ func TestDamageComesFirst(t *testing.T) {
 		"chronik doctor --live 'my data'",
 	}
 	if len(got) != 2 || got[0] != want || got[1].Kind != condition.PartitionsOffline {
+		t.Errorf("%+v", got)
+	}
+}
+
+// TestFailedCoordinatorIsOneProblem checks that a node that is ready is not also reported as not ready.
+func TestFailedCoordinatorIsOneProblem(t *testing.T) {
+	o := serving(func(o *Overview) {
+		o.Health = readyWith(condition.CoordinatorFailed)
+		o.Health.Reasons = []string{"__consumer_offsets-0 cannot be loaded"}
+	})
+	if got := diagnose(o, nil); len(got) != 1 || got[0].Kind != condition.CoordinatorFailed {
 		t.Errorf("%+v", got)
 	}
 }

@@ -208,8 +208,8 @@ func inflect(count int, one, many string) string {
 	return many
 }
 
-// Lifecycle returns the problems of a node that has failed, or that does not serve everything yet for the given
-// reasons. diagnose is the command that examines its data directory.
+// Lifecycle returns the problems of a node that has failed or is not ready, for the given reasons. diagnose is the
+// command that examines its data directory.
 func Lifecycle(node int32, live bool, reasons []string, diagnose advice.Step) (all []Condition) {
 	if !live && len(reasons) == 0 {
 		return []Condition{New(NodeFailed, node, 1, diagnose, "the node has failed")}

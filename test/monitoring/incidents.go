@@ -16,19 +16,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/harness/node"
 )
 
-// incident is a fault, and the alerts that it must make fire. The context of cause ends when the stage does.
+// incident is a fault, and the alerts that it must make fire. The context of cause ends when the alerts of the
+// stage have fired, so that the tools are compared on a cluster that has stopped changing.
 type incident struct {
 	alerts []string
 	cause  func(ctx context.Context, c *cluster) error // nil if an earlier stage has caused the incident
+	// sustained extends the context of cause to the end of the stage, for a fault that would otherwise go away.
+	sustained bool
 }
 
 func causes(cause func(context.Context, *cluster) error, alerts ...string) incident {
-	return incident{alerts, cause}
+	return incident{alerts: alerts, cause: cause}
+}
+
+func sustains(cause func(context.Context, *cluster) error, alerts ...string) incident {
+	return incident{alerts: alerts, cause: cause, sustained: true}
 }
 
 // caused awaits alerts whose incidents take a minute, and have therefore begun in an earlier stage.
@@ -46,14 +54,14 @@ var stages = [][]incident{
 		causes(blockAuditLog, "ChronikAuditEventsLost"),
 		causes(produceFromTheFuture, "ChronikRetentionBlocked"),
 		causes(blockCompaction, "ChronikCompactionFailing"),
-		causes(corruptUnreplicatedLogs, "ChronikBatchCorrupt", "ChronikCoordinatorFailed"),
+		sustains(corruptUnreplicatedLogs, "ChronikBatchCorrupt", "ChronikCoordinatorFailed"),
 		causes(storeClockJump, "ChronikClockNotTrusted", "ChronikIncidentRecorded"),
 		causes(rotateController, "ChronikControllerUnstable"),
 		causes(unmountArchive, "ChronikArchiveFailing"),
 		causes(removeArchivedMetadata),
 	},
 	{
-		causes(fillDiskOfNode2, "ChronikDiskSpaceLow", "ChronikDiskFull", "ChronikReplicaLagging"),
+		sustains(fillDiskOfNode2, "ChronikDiskSpaceLow", "ChronikDiskFull", "ChronikReplicaLagging"),
 		causes(mountEmptyArchive, "ChronikArchiveStopped"),
 	},
 	{causes(fillDiskWithoutArchive), causes(freeDiskOfNode2)},
@@ -107,6 +115,10 @@ func installShortLivedCertificates(ctx context.Context, c *cluster) error {
 			case <-ctx.Done():
 				return
 			case <-time.After(3 * lifetime):
+			}
+			found := problemSet{}
+			if addScrapedProblems(ctx, c.node(3), found) == nil && found[condition.CertificateExpired] != "" {
+				return
 			}
 		}
 	})

@@ -187,17 +187,24 @@ func runStage(ctx context.Context, c *cluster, prom *prometheus, stage []inciden
 	stageCtx, endStage := context.WithCancel(ctx)
 	defer c.repeated.Wait()
 	defer endStage()
+	faultCtx, endFaults := context.WithCancel(stageCtx)
+	defer endFaults()
 	for _, i := range stage {
 		if i.cause == nil {
 			continue
 		}
-		if err := i.cause(stageCtx, c); err != nil {
+		causeCtx := faultCtx
+		if i.sustained {
+			causeCtx = stageCtx
+		}
+		if err := i.cause(causeCtx, c); err != nil {
 			return fmt.Errorf("stage the incident of %v: %w", i.alerts, err)
 		}
 	}
 	if err := awaitAlerts(ctx, prom, slices.Clone(waiting)); err != nil {
 		return err
 	}
+	endFaults()
 	if c.starting != nil {
 		return nil // no node of the cluster serves requests, so the commands have no broker to ask
 	}
