@@ -40,7 +40,7 @@ func TestShortLogFindingsDoNotGrow(t *testing.T) {
 	}
 }
 
-func TestDumpOfDamagedPlaced(t *testing.T) {
+func TestDumpOfDamagedBulkWrite(t *testing.T) {
 	whole, _, at := bulkWriteNode(t, 1, 3)
 	data, err := vfs.ReadFile(whole, firstLog, 1<<20)
 	must(t, err)

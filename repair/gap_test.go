@@ -9,9 +9,9 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// TestMendSegmentGone removes all or part of a segment in the middle of a partition. After the repair, consumers must
+// TestRepairSegmentGone removes all or part of a segment in the middle of a partition. After the repair, consumers must
 // skip the lost offsets and get all other records.
-func TestMendSegmentGone(t *testing.T) {
+func TestRepairSegmentGone(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1, "segment.bytes=1048576")
 	n.large = 150_000

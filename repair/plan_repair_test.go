@@ -31,9 +31,9 @@ func damageGroup(t testing.TB, m *vfs.Mem, lsn wal.LSN) {
 	}
 }
 
-// TestMendLostRange loses an acknowledged batch in the WAL. The plan must list it, and the partition must serve all
+// TestRepairLostRange loses an acknowledged batch in the WAL. The plan must list it, and the partition must serve all
 // other records.
-func TestMendLostRange(t *testing.T) {
+func TestRepairLostRange(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 2)
 	n.produce("t", 0, 10, "v")
@@ -90,16 +90,17 @@ func wantLoss(t *testing.T, p *Plan, all, got []string, first, last int64) {
 	}
 }
 
-// TestMendHeld checks that the plan replays the parked frames of an offline partition.
-func TestMendHeld(t *testing.T) {
+// TestRepairParkedFrames checks that the plan replays the parked frames of an offline partition.
+func TestRepairParkedFrames(t *testing.T) {
 	all, m := offlinePartition(t)
 	p, n := repairAndStart(t, m, PlanRepair)
 	wantLoss(t, p, all, n.read("t", 0), 18, 19)
 	mustVerify(t, n.kill())
 }
 
-// TestMendHeldNoCheckpoint checks that parked frames are replayed even if the checkpoint that refers to them is lost.
-func TestMendHeldNoCheckpoint(t *testing.T) {
+// TestRepairParkedFramesNoCheckpoint checks that parked frames are replayed even if the checkpoint that refers to them
+// is lost.
+func TestRepairParkedFramesNoCheckpoint(t *testing.T) {
 	all, m := offlinePartition(t)
 	for _, c := range []string{"0", "1"} {
 		must(t, m.Flip(root+"/wal/checkpoint."+c, 60, 1))
@@ -109,8 +110,8 @@ func TestMendHeldNoCheckpoint(t *testing.T) {
 	mustVerify(t, n.kill())
 }
 
-// TestMendHeldLost checks that a missing or damaged file of parked frames is reported as a loss.
-func TestMendHeldLost(t *testing.T) {
+// TestRepairParkedFramesLost checks that a missing or damaged file of parked frames is reported as a loss.
+func TestRepairParkedFramesLost(t *testing.T) {
 	all, m := offlinePartition(t)
 	name := ""
 	for _, f := range m.Files() {
@@ -129,9 +130,9 @@ func TestMendHeldLost(t *testing.T) {
 	}
 }
 
-// TestMendMisfit covers a last checkpointed batch that does not end at the checkpointed size, as happens when files are
-// swapped. The node must start with that partition offline, and the plan must keep the other records.
-func TestMendMisfit(t *testing.T) {
+// TestRepairSizeMismatch covers a last checkpointed batch that does not end at the checkpointed size, as happens when
+// files are swapped. The node must start with that partition offline, and the plan must keep the other records.
+func TestRepairSizeMismatch(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 2)
 	n.produce("t", 0, 3, "v")
@@ -169,8 +170,8 @@ func TestMendMisfit(t *testing.T) {
 	}
 }
 
-// TestMendManifest damages both copies of the manifest.
-func TestMendManifest(t *testing.T) {
+// TestRepairManifest damages both copies of the manifest.
+func TestRepairManifest(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1)
 	n.produce("t", 0, 70, "v")
@@ -188,8 +189,8 @@ func TestMendManifest(t *testing.T) {
 	}
 }
 
-// TestMendNothing checks that a clean directory produces no plan.
-func TestMendNothing(t *testing.T) {
+// TestRepairNothing checks that a clean directory produces no plan.
+func TestRepairNothing(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1)
 	n.produce("t", 0, 3, "v")
@@ -197,8 +198,8 @@ func TestMendNothing(t *testing.T) {
 	wantIs(t, err, ErrNothingToDo, "would not change the directory")
 }
 
-// TestMendAll checks that one plan repairs the HardState, the manifest and a batch in the WAL together.
-func TestMendAll(t *testing.T) {
+// TestRepairAll checks that one plan repairs the HardState, the manifest and a batch in the WAL together.
+func TestRepairAll(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1)
 	n.produce("t", 0, 10, "v")

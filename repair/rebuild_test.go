@@ -194,8 +194,8 @@ func planLoses(p *Plan, number int32, from, n int64) bool {
 	return false
 }
 
-// TestRenewedJournal replaces the WAL twice and checks that each new WAL has higher LSNs than the lost one.
-func TestRenewedJournal(t *testing.T) {
+// TestRenewedWAL replaces the WAL twice and checks that each new WAL has higher LSNs than the lost one.
+func TestRenewedWAL(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1)
 	n.produce("t", 0, 3, "v")
@@ -322,8 +322,8 @@ func TestRolledBackCheckpoint(t *testing.T) {
 	}
 }
 
-// TestMendLogGone removes a partition's files. The repaired log must begin with the records in the WAL.
-func TestMendLogGone(t *testing.T) {
+// TestRepairLogGone removes a partition's files. The repaired log must begin with the records in the WAL.
+func TestRepairLogGone(t *testing.T) {
 	n := startNode(t, vfs.NewMem(1))
 	n.create("t", 1)
 	n.produce("t", 0, 5, "v")

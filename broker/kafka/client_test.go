@@ -231,9 +231,9 @@ func TestClientAdmin(t *testing.T) {
 	}
 }
 
-// TestJournalAtItsCap: a WAL that reaches its size limit before it has grown by chronik.checkpoint.bytes triggers a
+// TestWALAtItsLimit: a WAL that reaches its size limit before it has grown by chronik.checkpoint.bytes triggers a
 // checkpoint, and producers can continue.
-func TestJournalAtItsCap(t *testing.T) {
+func TestWALAtItsLimit(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, Options{}, "chronik.journal.segment.bytes=1048576", "chronik.journal.max.bytes=4194304",
 		"chronik.checkpoint.bytes=1073741824", "chronik.checkpoint.interval.ms=3600000")

@@ -65,10 +65,10 @@ func bulkWriteReference(t *testing.T) (r *reference, batchSize int64) {
 	return r, int64(len(raw))
 }
 
-// TestReferencePlaced corrupts single bytes of WAL and partition files after bulk writes. Each corruption must be
+// TestReferenceBulkWrite corrupts single bytes of WAL and partition files after bulk writes. Each corruption must be
 // reported, or the node must serve the same records, as it can if the WAL has a copy of the byte. A finding in a
 // partition log must identify the byte or its batch.
-func TestReferencePlaced(t *testing.T) {
+func TestReferenceBulkWrite(t *testing.T) {
 	r, size := bulkWriteReference(t)
 	if found, err := verify(r.disk, root); err != nil || len(found) > 0 {
 		t.Fatalf("before any damage: %s %v", summarizeFindings(found), err)

@@ -36,9 +36,9 @@ func corruptBulkWrite(t *testing.T) (*reference, int64) {
 	return nil, 0
 }
 
-// TestPlacedDamageInParts checks that a corrupt bulk write is also reported when only the topics directory, one
+// TestBulkWriteDamageInParts checks that a corrupt bulk write is also reported when only the topics directory, one
 // partition or one file is verified.
-func TestPlacedDamageInParts(t *testing.T) {
+func TestBulkWriteDamageInParts(t *testing.T) {
 	r, offset := corruptBulkWrite(t)
 	for _, path := range []string{root + "/topics", root + "/topics/t0-0", bulkWriteLog} {
 		found, err := verify(r.disk, path)

@@ -76,9 +76,9 @@ func (j *fakeWAL) types() (out []string) {
 	return out
 }
 
-// TestPlaced checks that large batches bypass a busy WAL, that a small append after them waits for them, and that a
+// TestBulkWrite checks that large batches bypass a busy WAL, that a small append after them waits for them, and that a
 // restart finds all of them.
-func TestPlaced(t *testing.T) {
+func TestBulkWrite(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	small := makeBatch(1, "small", -1, -1, -1, 1)
 	r.awaitAppends(r.appendWhileBusy(l, largeBatch("a"), small, largeBatch("b")), 4)
@@ -96,9 +96,9 @@ func TestPlaced(t *testing.T) {
 	}
 }
 
-// TestPlacedDamage checks that corruption of any bulk-written byte is detected, and that bytes that the WAL has are
+// TestBulkWriteDamage checks that corruption of any bulk-written byte is detected, and that bytes that the WAL has are
 // repaired.
-func TestPlacedDamage(t *testing.T) {
+func TestBulkWriteDamage(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	r.awaitAppends(r.appendWhileBusy(l, largeBatch("a"), largeBatch("b")), 3)
 	if err := l.Flush(); err != nil {
@@ -133,8 +133,8 @@ func TestPlacedDamage(t *testing.T) {
 	}
 }
 
-// TestPlacedThenChanged checks that a truncation sends the staged appends to the WAL first.
-func TestPlacedThenChanged(t *testing.T) {
+// TestBulkWriteThenTruncate checks that a truncation sends the staged appends to the WAL first.
+func TestBulkWriteThenTruncate(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	done := r.appendWhileBusy(l, largeBatch("a"), largeBatch("b"))
 	cut := make(chan error, 1)
@@ -148,9 +148,9 @@ func TestPlacedThenChanged(t *testing.T) {
 	}
 }
 
-// TestPlacedSyncFails checks that a failed fsync acknowledges nothing, is reported to the node, and leaves the marker
-// for the next startup.
-func TestPlacedSyncFails(t *testing.T) {
+// TestBulkWriteFsyncFails checks that a failed fsync acknowledges nothing, is reported to the node, and leaves the
+// marker for the next startup.
+func TestBulkWriteFsyncFails(t *testing.T) {
 	r, l, _ := newBulkRig(t)
 	failed := make(chan error, 1)
 	disk := vfs.NewFaulty(r.fs)
@@ -193,8 +193,8 @@ func TestPlacedSyncFails(t *testing.T) {
 	}
 }
 
-// TestPlacedRoll checks that no segment is created before the WAL has its Rolled frame.
-func TestPlacedRoll(t *testing.T) {
+// TestBulkWriteRoll checks that no segment is created before the WAL has its Rolled frame.
+func TestBulkWriteRoll(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	cfg.SegmentBytes = 6000 // one batch per segment
 	l.SetConfig(cfg)
@@ -216,9 +216,9 @@ func TestPlacedRoll(t *testing.T) {
 	}
 }
 
-// TestPlacedAnswersComeFirst checks that no round begins while the WAL fsyncs the frames of the previous one, and that
+// TestBulkWriteRounds checks that no round begins while the WAL fsyncs the frames of the previous one, and that
 // the appends that arrive meanwhile form one round.
-func TestPlacedAnswersComeFirst(t *testing.T) {
+func TestBulkWriteRounds(t *testing.T) {
 	r, l, _ := newBulkRig(t)
 	done := r.appendWhileBusy(l, largeBatch("a"))
 	r.wal.sync(1, nil)
@@ -237,8 +237,8 @@ func TestPlacedAnswersComeFirst(t *testing.T) {
 	}
 }
 
-// TestPlacedIndexes checks that a checkpoint writes the index entries of bulk-written batches.
-func TestPlacedIndexes(t *testing.T) {
+// TestBulkWriteIndexes checks that a checkpoint writes the index entries of bulk-written batches.
+func TestBulkWriteIndexes(t *testing.T) {
 	r, l, _ := newBulkRig(t)
 	r.awaitAppends(r.appendWhileBusy(l, largeBatch("a"), largeBatch("b")), 3)
 	if _, ok, err := l.Checkpoint(0); !ok || err != nil {
@@ -256,9 +256,9 @@ func (noDescriptor) SyncFS(name string) error {
 	return &fs.PathError{Op: "open", Path: name, Err: syscall.EMFILE}
 }
 
-// TestPlacedWithoutDescriptors checks that batches fall back to the WAL if their fsync cannot begin, and that the
+// TestBulkWriteNoDescriptors checks that batches fall back to the WAL if their fsync cannot begin, and that the
 // partition stays online.
-func TestPlacedWithoutDescriptors(t *testing.T) {
+func TestBulkWriteNoDescriptors(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	r.env.BulkWriter = NewBulkWriter(BulkWriterOptions{
 		FS: noDescriptor{r.fs}, Dir: r.env.Dir, MinAppendBytes: 1000, MaxWALBytes: 1, OnSyncFailure: func(err error) {
@@ -276,9 +276,10 @@ func TestPlacedWithoutDescriptors(t *testing.T) {
 	}
 }
 
-// TestPlacedRoom checks that preallocated zeros follow a direct write until the next startup or checkpoint. A partition
-// is written through the page cache instead if its files are being read, or if its file system has no direct I/O.
-func TestPlacedRoom(t *testing.T) {
+// TestBulkWritePreallocation checks that preallocated zeros follow a direct write until the next startup or checkpoint.
+// A partition is written through the page cache instead if its files are being read, or if its file system has no
+// direct I/O.
+func TestBulkWritePreallocation(t *testing.T) {
 	r, l, cfg := newBulkRig(t)
 	preallocated := func() int64 {
 		t.Helper()

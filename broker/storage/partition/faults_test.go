@@ -58,7 +58,7 @@ func TestFailedWriteStopsThePartition(t *testing.T) {
 	}
 }
 
-func TestStoppedPartitionDoesNotHoldTheJournal(t *testing.T) {
+func TestOfflinePartitionDoesNotPinWAL(t *testing.T) {
 	r := newRig(t)
 	var held []wal.LSN
 	r.env.ParkFrames = func(_ logstate.Identity, after, upTo wal.LSN) (string, wal.LSN, error) {
@@ -116,7 +116,7 @@ func TestFullDiskIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestPoisonedJournal(t *testing.T) {
+func TestPoisonedWAL(t *testing.T) {
 	r := newRig(t)
 	r.connect(&fakeWAL{})
 	l := r.create(logstate.DefaultConfig())
@@ -379,9 +379,9 @@ func TestRollWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestFailedJournalHoldsNoPartition checks that a checkpoint does not list partitions as offline because the WAL has
+// TestFailedWALTakesNothingOffline checks that a checkpoint does not list partitions as offline because the WAL has
 // failed. They would otherwise stay offline after the restart.
-func TestFailedJournalHoldsNoPartition(t *testing.T) {
+func TestFailedWALTakesNothingOffline(t *testing.T) {
 	r := newRig(t)
 	r.connect(&fakeWAL{})
 	r.env.ParkFrames = func(logstate.Identity, wal.LSN, wal.LSN) (string, wal.LSN, error) {

@@ -117,9 +117,9 @@ var corruptions = map[string]struct {
 	}, 0},
 }
 
-// TestMend damages the files of a replica in many ways and resyncs them from the leader. The log must be byte-identical
-// again, and little more than the damaged segments may be copied.
-func TestMend(t *testing.T) {
+// TestResync damages the files of a replica in many ways and resyncs them from the leader. The log must be
+// byte-identical again, and little more than the damaged segments may be copied.
+func TestResync(t *testing.T) {
 	cfg := logstate.DefaultConfig()
 	cfg.SegmentBytes = 1000
 	lr := newRig(t)

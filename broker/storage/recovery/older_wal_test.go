@@ -9,10 +9,10 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// TestOlderJournal checks that records after the end of the WAL count as a torn write, unless chronik.sums shows that a
+// TestOlderWAL checks that records after the end of the WAL count as a torn write, unless chronik.sums shows that a
 // checkpoint had included them. In that case an unreplicated partition is never truncated, and the node does not start.
 // A replicated one is truncated and reports a possible loss.
-func TestOlderJournal(t *testing.T) {
+func TestOlderWAL(t *testing.T) {
 	const log = "00000000000000000000.log"
 	for class, newer := range map[datadir.Class][]string{
 		datadir.Torn: {log}, datadir.Ambiguous: {log, "chronik.sums"},
