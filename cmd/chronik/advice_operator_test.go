@@ -91,11 +91,9 @@ func (o operator) recordOutput(text string) { o.ts.Setenv("ANNOUNCED", o.ts.Gete
 func (o operator) poll(failure string, done func() bool) {
 	for deadline := time.Now().Add(clientTimeout); !done(); time.Sleep(200 * time.Millisecond) {
 		for _, m := range membersOf(o.ts) {
-			select {
-			case err := <-m.ready:
-				m.ready = nil
+			if m.HasExited() {
+				_, err := awaitReady(m)
 				o.ts.Check(err)
-			default:
 			}
 		}
 		if time.Now().After(deadline) {
@@ -119,8 +117,7 @@ func (o operator) start(node string) {
 func (o operator) stop(node string) {
 	m := membersOf(o.ts)[configOf(node)]
 	delete(membersOf(o.ts), configOf(node))
-	o.ts.Check(m.cmd.Process.Kill())
-	_ = m.cmd.Wait() // "signal: killed"
+	killInScript(o.ts, m)
 }
 
 // hasDisk reports whether a node's data directory still exists.

@@ -25,29 +25,20 @@ func TestMaintenance(t *testing.T) {
 	}
 	dir, files := t.TempDir(), t.TempDir()
 	serveWithFlags(t, dir, nil).stop(t)
-	properties, logName := filepath.Join(files, "properties"), filepath.Join(files, "log")
+	properties := filepath.Join(files, "properties")
 	configure := func(nodes string) {
 		must(errors.Join(os.WriteFile(properties+".new", []byte("chronik.maintenance.nodes="+nodes), 0o600),
 			os.Rename(properties+".new", properties)))
 	}
+	configure("3,1")
+	process := launch(t, append(serveArgs(dir), "--config", properties))
 	awaitLog := func(pattern string) (match []string) {
 		testenv.Eventually(t, pattern, func() bool {
-			text, _ := os.ReadFile(logName) // an error shows as a timeout
-			match = regexp.MustCompile(pattern).FindStringSubmatch(string(text))
+			match = regexp.MustCompile(pattern).FindStringSubmatch(process.StartupLog())
 			return match != nil
 		})
 		return match
 	}
-	configure("3,1")
-	log, err := os.Create(logName)
-	must(err)
-	defer log.Close()
-	node := exec.Command("chronik", "serve", "--data-dir", dir, "--config", properties, "--listen", "127.0.0.1:0",
-		"--admin-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0")
-	node.Stderr = log
-	must(node.Start())
-	defer func() { _, _ = node.Process.Kill(), node.Wait() }()
-
 	admin := awaitLog(`in maintenance.* admin=(\S+)`)[1]
 	mustRunChronik(t, "probe --check live --admin-listen "+admin)
 	out, err := exec.Command("chronik", "probe", "--admin-listen", admin).CombinedOutput()

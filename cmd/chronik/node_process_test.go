@@ -1,18 +1,20 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"io"
+	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
+	"time"
 
+	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	harness "chronik.dev/chronik/test/harness/node"
 )
 
 // runningNode starts chronik serve on an empty directory and returns its addresses.
@@ -27,14 +29,13 @@ func startNode(t *testing.T) (chronik, kafka, admin, dir string, kill func()) {
 	t.Helper()
 	dir = t.TempDir() + "/data"
 	n := serveOn(t, dir)
-	return n.cmd.Path, n.kafka, n.admin, dir, n.kill
+	return "chronik", n.kafka, n.admin, dir, n.kill
 }
 
 // node is a process of chronik serve.
 type node struct {
-	cmd          *exec.Cmd
+	process      *harness.Process
 	kafka, admin string
-	kill         func() // sends SIGKILL; may be called repeatedly
 }
 
 // serveOn starts chronik serve on a directory, with a small WAL and the given settings, and waits until it is ready.
@@ -47,41 +48,65 @@ func serveOn(t *testing.T, dir string, settings ...string) *node {
 // serveWithFlags is serveOn with further flags.
 func serveWithFlags(t *testing.T, dir string, flags []string, settings ...string) *node {
 	t.Helper()
-	args := []string{
-		"serve", "--data-dir", dir, "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--peer-listen",
-		"127.0.0.1:0",
-	}
-	for _, s := range append(settings, "chronik.journal.segment.bytes=1048576", "chronik.journal.max.bytes=8388608") {
-		args = append(args, "--set", s)
-	}
-	n := &node{cmd: exec.Command("chronik", append(args, flags...)...)}
-	stderr, err := n.cmd.StderrPipe()
+	args := serveArgs(dir, slices.Concat(settings, smallWAL)...)
+	n := &node{process: launch(t, append(args, flags...))}
+	ready, err := awaitReady(n.process)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.cmd.Start(); err != nil {
+	n.kafka = ready.Kafka
+	n.admin = ready.Admin
+	return n
+}
+
+// serveArgs returns the arguments that run a single node on ports that the kernel chooses.
+func serveArgs(dir string, settings ...string) []string {
+	return harness.ServeArgs(dir, harness.AnyPort, harness.AnyPort, harness.AnyPort, settings...)
+}
+
+// smallWAL has the settings of a WAL that is quick to create.
+var smallWAL = []string{"chronik.journal.segment.bytes=1048576", "chronik.journal.max.bytes=8388608"}
+
+// launch starts chronik in the background, and kills it at the end of the test.
+func launch(t *testing.T, args []string) *harness.Process {
+	t.Helper()
+	p, err := harness.Launch(exec.Command("chronik", args...), nil)
+	if err != nil {
 		t.Fatal(err)
 	}
-	n.kill = sync.OnceFunc(func() {
-		_ = n.cmd.Process.Kill()
-		_ = n.cmd.Wait()
-	})
-	t.Cleanup(n.kill)
-	for lines := bufio.NewScanner(stderr); lines.Scan(); {
-		if m := readyLine.FindStringSubmatch(lines.Text()); m != nil {
-			go func() { _, _ = io.Copy(io.Discard, stderr) }()
-			n.kafka, n.admin = m[1], m[2]
-			return n
-		}
-	}
-	t.Fatal("the node exited before it was ready")
-	return nil
+	t.Cleanup(func() { _ = p.Kill() }) // fails if the node has already exited
+	return p
 }
+
+// launchInScript is like launch, in the directory of a script.
+func launchInScript(ts *testscript.TestScript, args []string) *harness.Process {
+	cmd := exec.Command("chronik", args...)
+	cmd.Dir = ts.MkAbs(".")
+	p, err := harness.Launch(cmd, nil)
+	ts.Check(err)
+	ts.Defer(func() { _ = p.Kill() }) // fails if the node has already exited
+	return p
+}
+
+// awaitReady waits until a node is ready. An error includes its log.
+func awaitReady(p *harness.Process) (harness.Ready, error) {
+	ready, err := p.AwaitReady(nodeTimeout)
+	if err != nil {
+		err = fmt.Errorf("%w\n%s", err, p.StartupLog())
+	}
+	return ready, err
+}
+
+// nodeTimeout limits the startup and the shutdown of a node. It is generous because the machine may be busy.
+const nodeTimeout = 5 * time.Minute
+
+// kill sends SIGKILL to the node. It may be called repeatedly.
+func (n *node) kill() { _ = n.process.Kill() }
 
 // stop sends SIGTERM to the node, which must exit with code 0.
 func (n *node) stop(t *testing.T) {
 	t.Helper()
-	if err := errors.Join(n.cmd.Process.Signal(syscall.SIGTERM), n.cmd.Wait()); err != nil {
+	if err := n.process.Stop(nodeTimeout); err != nil {
 		t.Fatalf("SIGTERM: %v", err)
 	}
 }

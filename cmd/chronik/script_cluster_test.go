@@ -1,19 +1,19 @@
 package main
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	harness "chronik.dev/chronik/test/harness/node"
 )
 
 // The manual shows clusters on the ports from docPort onward, the default of `chronik cluster init-config`. Tests
@@ -22,12 +22,6 @@ const (
 	docPort  = 9092
 	docPorts = 15 // enough for five nodes
 )
-
-// member is one node of a script's cluster.
-type member struct {
-	cmd   *exec.Cmd
-	ready chan error // receives nil, or an error with the log of a node that exited
-}
 
 // memberCmds returns the script commands for clusters:
 //
@@ -44,8 +38,8 @@ func memberCmds() map[string]func(*testscript.TestScript, bool, []string) {
 	}
 }
 
-func membersOf(ts *testscript.TestScript) map[string]*member {
-	all, ok := ts.Value("members").(map[string]*member)
+func membersOf(ts *testscript.TestScript) map[string]*harness.Process {
+	all, ok := ts.Value("members").(map[string]*harness.Process)
 	if !ok {
 		ts.Fatalf("no members in the environment")
 	}
@@ -56,59 +50,40 @@ func cmdMember(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) == 0 {
 		ts.Fatalf("usage: member FILE [ARGS...]")
 	}
-	chronik, err := exec.LookPath("chronik")
-	ts.Check(err)
-	serve := append([]string{"serve", "--config"}, args...)
-	m := &member{cmd: exec.Command(chronik, serve...), ready: make(chan error, 1)}
-	m.cmd.Dir = ts.MkAbs(".")
-	stderr, err := m.cmd.StderrPipe()
-	ts.Check(err)
-	ts.Check(m.cmd.Start())
-	membersOf(ts)[filepath.Clean(args[0])] = m
-	ts.Defer(func() {
-		_ = m.cmd.Process.Kill() // fails if the node has already exited
-		_ = m.cmd.Wait()
-	})
-	go func() {
-		lines, log := bufio.NewScanner(stderr), ""
-		for lines.Scan() {
-			log += lines.Text() + "\n"
-			if strings.HasPrefix(lines.Text(), "ready: ") {
-				m.ready <- nil
-				_, _ = io.Copy(io.Discard, stderr)
-				return
-			}
-		}
-		m.ready <- fmt.Errorf("%v exited before it was ready:\n%s", m.cmd.Args, log)
-	}()
+	membersOf(ts)[filepath.Clean(args[0])] = launchInScript(ts, append(harness.ConfigArgs(args[0]), args[1:]...))
 }
 
 func cmdAwait(ts *testscript.TestScript, _ bool, _ []string) {
 	for _, m := range membersOf(ts) {
-		if m.ready != nil {
-			ts.Check(<-m.ready)
-			m.ready = nil
-		}
+		_, err := awaitReady(m)
+		ts.Check(err)
 	}
 }
 
-func signalMember(ts *testscript.TestScript, args []string, signal syscall.Signal) error {
+// takeMember waits until all members are ready, and removes the one that args name from the running members.
+func takeMember(ts *testscript.TestScript, args []string) *harness.Process {
 	cmdAwait(ts, false, nil)
 	if len(args) != 1 || membersOf(ts)[args[0]] == nil {
 		ts.Fatalf("%v is not a running member", args)
 	}
 	m := membersOf(ts)[args[0]]
 	delete(membersOf(ts), args[0])
-	ts.Check(m.cmd.Process.Signal(signal))
-	return m.cmd.Wait()
+	return m
 }
 
 func cmdKillMember(ts *testscript.TestScript, _ bool, args []string) {
-	_ = signalMember(ts, args, syscall.SIGKILL) // "signal: killed"
+	killInScript(ts, takeMember(ts, args))
+}
+
+// killInScript kills a node, which may already have stopped itself.
+func killInScript(ts *testscript.TestScript, p *harness.Process) {
+	if err := p.Kill(); !errors.Is(err, os.ErrProcessDone) {
+		ts.Check(err)
+	}
 }
 
 func cmdStopMember(ts *testscript.TestScript, _ bool, args []string) {
-	ts.Check(signalMember(ts, args, syscall.SIGTERM))
+	ts.Check(takeMember(ts, args).Stop(nodeTimeout))
 }
 
 func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -16,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -28,6 +26,7 @@ import (
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/serve"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	harness "chronik.dev/chronik/test/harness/node"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -127,7 +126,8 @@ func scriptParams(dir string) testscript.Params {
 		Dir:       dir,
 		Condition: scriptCondition,
 		Setup: func(env *testscript.Env) error {
-			env.Values["node"], env.Values["members"] = &testNode{}, map[string]*member{}
+			env.Values["node"] = &testNode{}
+			env.Values["members"] = map[string]*harness.Process{}
 			env.Setenv(usage.EnvContextsFile, filepath.Join(env.WorkDir, "contexts.yaml"))
 			return nil
 		},
@@ -191,8 +191,8 @@ func cmdExits(ts *testscript.TestScript, _ bool, args []string) {
 
 // testNode is the node that the start command runs.
 type testNode struct {
-	cmd *exec.Cmd
-	log string
+	process *harness.Process // nil while no node is running
+	log     string
 }
 
 func nodeOf(ts *testscript.TestScript) *testNode {
@@ -202,8 +202,6 @@ func nodeOf(ts *testscript.TestScript) *testNode {
 	}
 	return n
 }
-
-var readyLine = regexp.MustCompile(`^ready: kafka (\S+), admin (\S+), peer (\S+), node \d+, cluster \S+, data `)
 
 // cmdLogged matches a regular expression against what the node logged until it was ready.
 func cmdLogged(ts *testscript.TestScript, neg bool, args []string) {
@@ -217,56 +215,30 @@ func cmdLogged(ts *testscript.TestScript, neg bool, args []string) {
 
 func cmdStart(ts *testscript.TestScript, _ bool, args []string) {
 	n := nodeOf(ts)
-	if n.cmd != nil || len(args) < 1 {
+	if n.process != nil || len(args) < 1 {
 		ts.Fatalf("usage: start DIR [ARGS...], once")
 	}
-	chronik, err := exec.LookPath("chronik")
+	n.process = launchInScript(ts, append(serveArgs(args[0]), args[1:]...))
+	ready, err := awaitReady(n.process)
 	ts.Check(err)
-	serve := []string{
-		"serve", "--data-dir", args[0], "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--peer-listen",
-		"127.0.0.1:0",
-	}
-	n.cmd = exec.Command(chronik, append(serve, args[1:]...)...)
-	n.cmd.Dir = ts.MkAbs(".")
-	stderr, err := n.cmd.StderrPipe()
-	ts.Check(err)
-	ts.Check(n.cmd.Start())
-	ts.Defer(func() {
-		if n.cmd != nil {
-			_ = n.cmd.Process.Kill() // the script failed
-			_ = n.cmd.Wait()
-		}
-	})
-	n.log = ""
-	lines := bufio.NewScanner(stderr)
-	for lines.Scan() {
-		n.log += lines.Text() + "\n"
-		if m := readyLine.FindStringSubmatch(lines.Text()); m != nil {
-			ts.Setenv("KAFKA", m[1])
-			ts.Setenv("ADMIN", m[2])
-			ts.Setenv("PEER", m[3])
-
-			go func() { _, _ = io.Copy(io.Discard, stderr) }()
-			return
-		}
-	}
-	ts.Fatalf("the node exited before it was ready:\n%s", n.log)
+	n.log = n.process.StartupLog()
+	ts.Setenv("KAFKA", ready.Kafka)
+	ts.Setenv("ADMIN", ready.Admin)
+	ts.Setenv("PEER", ready.Peer)
 }
 
 func cmdShutdown(ts *testscript.TestScript, _ bool, _ []string) {
 	n := nodeOf(ts)
-	ts.Check(n.cmd.Process.Signal(syscall.SIGTERM))
-	if err := n.cmd.Wait(); err != nil {
+	if err := n.process.Stop(nodeTimeout); err != nil {
 		ts.Fatalf("SIGTERM: %v", err)
 	}
-	n.cmd = nil
+	n.process = nil
 }
 
 func cmdCrash(ts *testscript.TestScript, _ bool, _ []string) {
 	n := nodeOf(ts)
-	ts.Check(n.cmd.Process.Kill())
-	_ = n.cmd.Wait() // "signal: killed"
-	n.cmd = nil
+	killInScript(ts, n.process)
+	n.process = nil
 }
 
 func topicAndCount(ts *testscript.TestScript, args []string) (string, int) {

@@ -2,22 +2,19 @@ package main
 
 import (
 	"archive/zip"
-	"bufio"
 	"bytes"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	harness "chronik.dev/chronik/test/harness/node"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -68,7 +65,7 @@ type testCluster struct {
 	t     *testing.T
 	dir   string
 	kafka string
-	nodes [3]*exec.Cmd
+	nodes [3]*harness.Process
 }
 
 // newTestCluster writes the settings of three nodes.
@@ -77,45 +74,21 @@ func newTestCluster(t *testing.T) *testCluster {
 	dir := t.TempDir()
 	base := testenv.Ports(t, docPorts)
 	mustRunChronik(t, fmt.Sprintf("cluster init-config --dir %s --base-port %d", dir, base))
-	c := &testCluster{
+	return &testCluster{
 		t: t, dir: dir, kafka: fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", base, base+1, base+2),
 	}
-	t.Cleanup(func() { c.signalAndWait(syscall.SIGKILL, 0, 1, 2) })
-	return c
 }
 
 // start starts nodes at the same time, and returns when all are ready.
 func (c *testCluster) start(indexes ...int) {
 	c.t.Helper()
-	ready := make(chan error, len(indexes))
 	for _, i := range indexes {
-		cmd := exec.Command("chronik", "serve", "--config", filepath.Join(c.dir, fmt.Sprintf("node%d", i+1),
-			"chronik.properties"),
-			"--set", keepOffsetsForever, "--set", "chronik.journal.segment.bytes=1048576", "--set",
-			"chronik.journal.max.bytes=8388608")
-		stderr, err := cmd.StderrPipe()
-		if err == nil {
-			err = cmd.Start()
-		}
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		c.nodes[i] = cmd
-		go func() {
-			log := ""
-			for lines := bufio.NewScanner(stderr); lines.Scan(); log += lines.Text() + "\n" {
-				if strings.HasPrefix(lines.Text(), "ready: ") {
-					ready <- nil
-					_, _ = io.Copy(io.Discard, stderr)
-					return
-				}
-			}
-			ready <- fmt.Errorf("node %d exited before it was ready:\n%s", i+1, log)
-		}()
+		file := filepath.Join(c.dir, fmt.Sprintf("node%d", i+1), "chronik.properties")
+		c.nodes[i] = launch(c.t, harness.ConfigArgs(file, append([]string{keepOffsetsForever}, smallWAL...)...))
 	}
-	for range indexes {
-		if err := <-ready; err != nil {
-			c.t.Fatal(err)
+	for _, i := range indexes {
+		if _, err := awaitReady(c.nodes[i]); err != nil {
+			c.t.Fatalf("node %d: %v", i+1, err)
 		}
 	}
 }
@@ -139,12 +112,14 @@ func (c *testCluster) waitForEndOffsets() {
 func (c *testCluster) signalAndWait(signal syscall.Signal, indexes ...int) {
 	for _, i := range indexes {
 		if c.nodes[i] != nil {
-			_ = c.nodes[i].Process.Signal(signal)
+			_ = c.nodes[i].Signal(signal)
 		}
 	}
 	for _, i := range indexes {
 		if c.nodes[i] != nil {
-			_ = c.nodes[i].Wait()
+			if ended, _ := c.nodes[i].WaitExit(nodeTimeout); !ended {
+				c.t.Fatalf("node %d has not exited after %v", i+1, signal)
+			}
 			c.nodes[i] = nil
 		}
 	}

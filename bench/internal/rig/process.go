@@ -4,55 +4,38 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
+
+	"chronik.dev/chronik/test/harness/node"
 )
 
-// Process is a server that runs in the background. Unlike the nodes of test/harness/node it exposes its process ID,
-// which the benchmarks need to read peak memory and bytes written.
+// nodeTimeout limits the startup and the shutdown of a node, which take long with a large directory.
+const nodeTimeout = 30 * time.Minute
+
+// Process is a server that runs in the background until it is stopped or the run ends.
 type Process struct {
 	PID     int
 	Startup time.Duration // from exec to the ready line; set by AwaitReady
 
-	cmd     *exec.Cmd
-	log     string
-	started time.Time
-	exited  chan struct{}
+	process *node.Process
 }
 
-// Start starts a server. Its standard error goes to a file in the temporary directory.
+// Start starts a server.
 func (r *Rig) Start(name string, args ...string) (*Process, error) {
-	log, err := os.CreateTemp(r.Dir, "*.log")
+	process, err := node.Launch(r.Command(name, args...), nil)
 	if err != nil {
 		return nil, err
 	}
-	defer log.Close()
-	p := &Process{cmd: r.Command(name, args...), log: log.Name(), started: time.Now(), exited: make(chan struct{})}
-	p.cmd.Stderr = log
-	if err := p.cmd.Start(); err != nil {
-		return nil, err
-	}
-	p.PID = p.cmd.Process.Pid
+	p := &Process{PID: process.PID(), process: process}
 	r.processes = append(r.processes, p)
-	go func() {
-		_ = p.cmd.Wait()
-		close(p.exited)
-	}()
 	return p, nil
 }
 
 // Serve starts a single chronik node with KEY=VALUE settings and waits until it is ready.
 func (r *Rig) Serve(bin, dir, listen, admin string, settings ...string) (*Process, error) {
-	args := []string{
-		"serve", "--data-dir", dir, "--listen", listen, "--admin-listen", admin, "--peer-listen", "127.0.0.1:0",
-	}
-	for _, s := range settings {
-		args = append(args, "--set", s)
-	}
-	p, err := r.Start(bin, args...)
+	p, err := r.Start(bin, node.ServeArgs(dir, listen, admin, node.AnyPort, settings...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -61,33 +44,16 @@ func (r *Rig) Serve(bin, dir, listen, admin string, settings ...string) (*Proces
 
 // AwaitReady waits until a chronik node has printed its ready line.
 func (p *Process) AwaitReady() error {
-	for {
-		log, err := os.ReadFile(p.log)
-		if err != nil {
-			return err
-		}
-		if strings.Contains("\n"+string(log), "\nready: ") {
-			p.Startup = time.Since(p.started)
-			return nil
-		}
-		select {
-		case <-p.exited:
-			return fmt.Errorf("%s exited before it was ready:\n%s", p.cmd, log)
-		case <-time.After(2 * time.Millisecond):
-		}
-	}
+	ready, err := p.process.AwaitReady(nodeTimeout)
+	p.Startup = ready.Startup
+	return err
 }
 
-// Kill sends SIGKILL and waits for the process to exit.
-func (p *Process) Kill() { p.signalAndWait(syscall.SIGKILL) }
+// Kill sends SIGKILL and waits for the process to exit, unless it has already exited.
+func (p *Process) Kill() { _ = p.process.Kill() }
 
-// Stop sends SIGTERM and waits for the process to exit.
-func (p *Process) Stop() { p.signalAndWait(syscall.SIGTERM) }
-
-func (p *Process) signalAndWait(signal os.Signal) {
-	_ = p.cmd.Process.Signal(signal) // fails only if the process has already exited
-	<-p.exited
-}
+// Stop sends SIGTERM and waits for the process to exit, unless it has already exited.
+func (p *Process) Stop() { _ = p.process.Stop(nodeTimeout) }
 
 // Usage is the resource usage of processes since they started.
 type Usage struct {

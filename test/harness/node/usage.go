@@ -10,14 +10,14 @@ import (
 
 // Usage returns the resident memory in bytes and the CPU time of the running node. It requires Linux's /proc.
 func (n *Node) Usage() (resident int64, cpu time.Duration, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.cmd.Process.Pid))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.process.PID()))
 	if err != nil {
 		return 0, 0, err
 	}
 	_, rest, _ := strings.Cut(string(text), ") ") // the command name before it may contain spaces
 	fields := strings.Fields(rest)                // starts at field 3 of proc(5)
 	if len(fields) < 22 {
-		return 0, 0, fmt.Errorf("/proc/%d/stat has %d fields", n.cmd.Process.Pid, len(fields))
+		return 0, 0, fmt.Errorf("/proc/%d/stat has %d fields", n.process.PID(), len(fields))
 	}
 	number := func(field int) int64 {
 		v, bad := strconv.ParseInt(fields[field-3], 10, 64)
