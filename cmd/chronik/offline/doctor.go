@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/bundle"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
 	"chronik.dev/chronik/walinspect"
@@ -27,6 +28,8 @@ type ClusterDoctor interface {
 	AddFlags(cmd *cobra.Command)
 	// Run prints the status of the cluster and the warnings.
 	Run(ctx context.Context) error
+	// StatusOf returns the status of the cluster with the given ID, whose node advertises the addresses.
+	StatusOf(ctx context.Context, clusterID string, addresses []string) (*health.Status, error)
 	// Collect adds what the cluster reports to a bundle.
 	Collect(ctx context.Context, b *bundle.Bundle) error
 }
@@ -44,6 +47,9 @@ cause is listed with the evidence and the data that is lost. The last line is th
 next. Run doctor again after each step, until there are no findings. A member of a cluster usually
 only needs to be started: it then repairs itself from the other nodes.
 
+With --live, doctor also asks the node that runs on PATH for the problems of its cluster, such as a
+hanging transaction. The connection flags give the credentials for that.
+
 Without PATH, print the status of the running cluster, and then warn of nodes that cannot be stopped,
 groups that will lose unread records within a day, and certificates that expire within 30 days. The
 exit code is that of 'chronik cluster status'; warnings do not change it.
@@ -57,6 +63,7 @@ goroutines; with PATH, it does so only if a flag selects a cluster. It holds no 
 
 Exit codes with PATH:
   0   the node can start and no data is lost
+  1   with --live: the files are intact, but the node has a critical problem
   3   corruption
   4   only an interrupted write ("torn")
   5   the node is running (use --live)
@@ -96,7 +103,7 @@ func newDoctor(a *output.App, cluster ClusterDoctor) *cobra.Command {
 				return cluster.Run(cmd.Context())
 			}
 			return o.withTarget(a, paths[0], func(target *walinspect.Target, bar *output.Progress) error {
-				return o.run(a, target, bar)
+				return o.run(cmd.Context(), a, target, bar)
 			})
 		},
 	}
@@ -137,7 +144,7 @@ func (o *doctorOptions) checkArgs(cmd *cobra.Command, paths []string) error {
 	case o.bundle != "":
 	case len(paths) > 1 && o.since == "":
 		return usage.Errorf("doctor diagnoses one PATH at a time; only --since and --bundle accept several")
-	case len(paths) > 0 && clusterFlag != "":
+	case len(paths) > 0 && clusterFlag != "" && (!o.live || o.since != ""):
 		return usage.Errorf("--%s is for a running cluster; omit either it or PATH", clusterFlag)
 	case o.since != "" && o.deep:
 		return usage.Errorf("--deep has no effect on the timeline; omit either it or --since")
@@ -145,13 +152,16 @@ func (o *doctorOptions) checkArgs(cmd *cobra.Command, paths []string) error {
 	return nil
 }
 
-func (o *doctorOptions) run(a *output.App, target *walinspect.Target, bar *output.Progress) error {
+func (o *doctorOptions) run(
+	ctx context.Context, a *output.App, target *walinspect.Target, bar *output.Progress,
+) error {
 	d, err := target.Diagnose(levelOf(false, o.deep))
 	bar.Clear()
 	if err != nil && !errors.Is(err, walinspect.ErrNodeStarted) {
 		return fmt.Errorf("cannot examine %s: %w", target.Path, err)
 	}
-	if printErr := output.PrintDocument(a, "doctor", *d, diagnosisText); printErr != nil {
+	result := o.addClusterProblems(ctx, target, d)
+	if printErr := output.PrintDocument(a, "doctor", result, liveDiagnosis.writeText); printErr != nil {
 		return printErr
 	}
 	if what, next := vfs.FileSystemWarning(target.Path); what != "" {
@@ -167,7 +177,7 @@ func (o *doctorOptions) run(a *output.App, target *walinspect.Target, bar *outpu
 			printf(a.Err, "certificates: %v\n", err)
 		}
 	}
-	return verdictError(d.Verdict)
+	return result.err()
 }
 
 func diagnosisText(d walinspect.Diagnosis, w io.Writer) error {

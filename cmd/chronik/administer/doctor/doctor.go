@@ -3,7 +3,9 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -74,10 +76,12 @@ func (d *Doctor) AddFlags(cmd *cobra.Command) {
 		"for --bundle, `FILE` with the token for the admin endpoints (default: $"+usage.EnvAdminToken+")")
 }
 
+var errAdminFlags = usage.Errorf("--admin, --admin-ca and --admin-token-file need --bundle")
+
 // Run prints the report. It fails like `cluster status`, whatever the warnings are.
 func (d *Doctor) Run(ctx context.Context) error {
 	if d.admin != (contexts.Settings{}) {
-		return usage.Errorf("--admin, --admin-ca and --admin-token-file need --bundle")
+		return errAdminFlags
 	}
 	s, err := d.connect(ctx)
 	if err != nil {
@@ -195,4 +199,46 @@ func (r *Report) statusWithoutWarnings() *health.Status {
 		}
 	}
 	return &status
+}
+
+// StatusOf returns the status of the cluster with the given ID. It uses the cluster that the flags, the environment or
+// the context select if that is the same one, and otherwise the addresses of one of its nodes.
+func (d *Doctor) StatusOf(ctx context.Context, clusterID string, addresses []string) (*health.Status, error) {
+	if d.admin != (contexts.Settings{}) {
+		return nil, errAdminFlags
+	}
+	var candidates []*remote.ClientOptions
+	if d.client.NamesBroker() {
+		candidates = append(candidates, &d.client)
+	}
+	for _, address := range addresses {
+		candidates = append(candidates, d.client.ForAddress(address))
+	}
+	var first error
+	for _, client := range candidates {
+		status, err := readStatus(ctx, client, clusterID)
+		if err == nil {
+			return status, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	// The other suggested commands must not get the flags of an attempt that has failed.
+	output.SetScope(ctx, advice.Scope{})
+	return nil, cmp.Or(first, errors.New("the node has not registered an address; give one with --bootstrap"))
+}
+
+func readStatus(ctx context.Context, client *remote.ClientOptions, clusterID string) (*health.Status, error) {
+	s, err := client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	status, err := s.Inspector().ClusterStatus()
+	if err != nil {
+		return nil, s.RequestError("read the cluster's metadata", err)
+	}
+	if clusterID != "" && status.Cluster != clusterID {
+		return nil, fmt.Errorf("the broker at %s belongs to another cluster, %s", s.Address, status.Cluster)
+	}
+	return status, nil
 }

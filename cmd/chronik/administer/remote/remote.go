@@ -80,6 +80,19 @@ func (o *ClientOptions) scope() advice.Scope {
 	return scope
 }
 
+// NamesBroker reports whether a flag, the environment or a context gives the address of a broker.
+func (o *ClientOptions) NamesBroker() bool {
+	target, err := contexts.Resolve(o.context, o.flags)
+	return err == nil && target.BootstrapAddress() != ""
+}
+
+// ForAddress returns options for another address, as if it were given with --bootstrap in place of a context. They
+// never prompt for a password.
+func (o *ClientOptions) ForAddress(address string) *ClientOptions {
+	flags := contexts.Settings{Bootstrap: address, CommandConfig: o.flags.CommandConfig}
+	return &ClientOptions{flags: flags, Timeout: o.Timeout, noPrompt: true}
+}
+
 // Connect opens a session and checks that a broker responds, so that later errors are about the request and not about
 // the address.
 func (o *ClientOptions) Connect(ctx context.Context, opts ...kgo.Opt) (*session.Session, error) {

@@ -1,0 +1,83 @@
+package offline
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/health"
+	"chronik.dev/chronik/walinspect"
+)
+
+// liveDiagnosis is the diagnosis of a directory, with the problems of the cluster if a node is running on it. Files do
+// not show all of those: whether a transaction is hanging, for example, only its coordinator can tell.
+type liveDiagnosis struct {
+	walinspect.Diagnosis
+	ClusterProblems []condition.Condition `json:"cluster_problems,omitempty"`
+	Unchecked       string                `json:"unchecked,omitempty"` // why the running node could not be asked
+
+	node   int32
+	status *health.Status
+}
+
+// addClusterProblems asks the node that runs on the target, if there is one.
+func (o *doctorOptions) addClusterProblems(
+	ctx context.Context, target *walinspect.Target, d *walinspect.Diagnosis,
+) liveDiagnosis {
+	result := liveDiagnosis{Diagnosis: *d}
+	registration, running := target.RunningNode()
+	if !running {
+		return result
+	}
+	status, err := o.cluster.StatusOf(ctx, registration.ClusterID, registration.Addresses)
+	if err != nil {
+		result.Unchecked = "the problems of the running cluster, such as hanging transactions: " + err.Error()
+		return result
+	}
+	result.node = registration.NodeID
+	result.status = status
+	result.ClusterProblems = status.Problems
+	return result
+}
+
+// writeText writes the diagnosis and the problems of the cluster. The last line is the step to take first, so the
+// findings come last if there are any.
+func (d liveDiagnosis) writeText(w io.Writer) error {
+	var text strings.Builder
+	switch {
+	case d.Unchecked != "":
+		text.WriteString("not checked: " + advice.Escape(d.Unchecked) + "\n")
+	case len(d.ClusterProblems) > 0:
+		fmt.Fprintf(&text, "the cluster is %s: %s\n", d.status.Verdict, d.status.Headline())
+		text.WriteString(strings.Join(d.status.Lines(), "\n") + "\n")
+	default:
+		return diagnosisText(d.Diagnosis, w)
+	}
+	if d.Verdict == finding.Clean && d.Unchecked == "" && len(d.status.Next) > 0 {
+		_, err := fmt.Fprintf(w, "%s: %s\n\n%s", advice.Escape(d.Target), advice.Escape(d.Diagnosis.Diagnosis), &text)
+		return err
+	}
+	if _, err := fmt.Fprintln(w, &text); err != nil {
+		return err
+	}
+	return diagnosisText(d.Diagnosis, w)
+}
+
+// err returns the error for the exit code. Findings take precedence. Problems of other nodes do not count, because the
+// command examines one node.
+func (d liveDiagnosis) err() error {
+	if err := verdictError(d.Verdict); err != nil {
+		return err
+	}
+	for _, p := range d.ClusterProblems {
+		if p.Node == d.node && p.Level == condition.Critical {
+			return output.Errorf(output.ExitFailed, "node %d has a problem: %s", d.node, p.Kind)
+		}
+	}
+	return nil
+}
