@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/test/testenv"
 )
 
+
 // An idle cluster writes no manifest for a long time, but notices that its archive is gone.
 func TestIdleClusterMissesItsArchive(t *testing.T) {
 	t.Parallel()
@@ -22,6 +23,24 @@ func TestIdleClusterMissesItsArchive(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	testenv.Eventually(t, "the archiver to stop", func() bool { return b.archiver.Status().Stopped != "" })
+}
+
+// Archiving also stops, so that a take-over is possible, if the metadata changes after the archive is gone.
+func TestBusyClusterMissesItsArchive(t *testing.T) {
+	t.Parallel()
+	s := store.NewMemory()
+	b := startArchiving(t, vfs.NewMem(1), s, fastArchive)
+	b.write(t, b.singleLog(t, "t"), 0, "k=0")
+	b.flush(t)
+	s.SetFault(storeReadOnly)
+	puts := s.Requests(store.Put)
+	b.singleLog(t, "new")
+	testenv.Eventually(t, "an attempt to store the new metadata", func() bool { return s.Requests(store.Put) > puts })
+	for _, name := range s.Names() {
+		s.Replace(name, nil)
+	}
+	s.SetFault(nil)
 	testenv.Eventually(t, "the archiver to stop", func() bool { return b.archiver.Status().Stopped != "" })
 }
 

@@ -16,6 +16,14 @@ type confirmedStore struct {
 	head func() string // the name of the newest manifest
 }
 
+// unconfirmedError means that the store lacks the head or the new object after a write. It does not wrap its cause,
+// which must not count as damage of the archive, because the next attempt may succeed.
+type unconfirmedError struct{ cause error }
+
+func (e *unconfirmedError) Error() string {
+	return fmt.Sprintf("after a write, %v; check that the archive's file system is mounted", e.cause)
+}
+
 // Put implements store.Store. checkSuccession confirms manifests.
 func (s confirmedStore) Put(ctx context.Context, name string, data []byte) error {
 	if err := s.Store.Put(ctx, name, data); err != nil {
@@ -27,8 +35,7 @@ func (s confirmedStore) Put(ctx context.Context, name string, data []byte) error
 	// The head is read first. If the file system has come back since the PUT, the second read fails.
 	for _, expected := range []string{s.head(), name} {
 		if _, err := s.Get(ctx, expected, 0, 1); archive.IsDamage(err) {
-			// The result must not count as damage of the archive, because the next attempt may succeed.
-			return fmt.Errorf("after a write, %v; check that the archive's file system is mounted", err)
+			return &unconfirmedError{err}
 		} else if err != nil {
 			return err
 		}

@@ -262,6 +262,11 @@ func (s *session) publish(ctx context.Context) error {
 	isDue := time.Since(s.committedAt) >= s.Timing.Idle-s.Timing.Manifest/2
 	if !s.isRetrying {
 		isWaiting, err := s.addPoints(ctx, isDue)
+		if _, isUnconfirmed := errors.AsType[*unconfirmedError](err); isUnconfirmed {
+			// Only the attempt to write a manifest finds out that the head is gone, which stops archiving and allows
+			// a take-over.
+			return cmp.Or(s.writeManifest(ctx), err)
+		}
 		if err != nil {
 			return err
 		}
