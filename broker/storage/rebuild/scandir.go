@@ -21,7 +21,7 @@ type ScanResult struct {
 	State        logstate.State         // the caller sets the LSN
 	Gaps         []logstate.OffsetRange // missing offsets before the log end
 	Proof        EndProof               // whether the files are as long as chronik.sums says
-	EndLost      bool                   // the missing bytes include the end of the last segment
+	EndLost      bool                   // the missing bytes include the end of the log
 	MissingBytes int64                  // bytes that chronik.sums covers beyond the end, if Proof is EndShort
 
 	intactSize    map[int64]int64 // where the last intact batch ends, by base offset
@@ -90,19 +90,22 @@ func ScanDir(fsys vfs.FS, topics string, known logstate.State, cfg logstate.Conf
 		f.result.Gaps = appendRange(nil, start, bases[0]-1)
 	}
 	l.Epochs, l.Compacted, l.MayBeUncleaned = st.Epochs, cfg.Compact, len(known.Segments) == 0
+	hasEpochList := len(st.Epochs) > 0
 	if err := f.scan(l, known, cfg); err != nil {
 		return nil, err
 	}
 	// Checksums for a segment after the last file prove that the end of the log is missing.
 	for base, bytes := range f.coveredBytes {
 		if base > bases[len(bases)-1] {
-			f.result.Proof, f.result.MissingBytes = EndShort, f.result.MissingBytes+bytes
+			f.result.Proof = EndShort
+			f.result.MissingBytes += bytes
+			f.result.EndLost = true
 		}
 	}
 	st.End, st.HighWatermark = f.next, f.next
 	// The epoch list is trimmed when the log start moves, so its first entry may show a log start inside the first
-	// segment.
-	if n := len(st.Epochs); n > 0 && st.Epochs[0].Start <= st.End {
+	// segment. An entry that the scan has added shows only where the first intact batch is.
+	if hasEpochList && st.Epochs[0].Start <= st.End {
 		st.LogStart = max(st.LogStart, st.Epochs[0].Start)
 	}
 	st.Epochs = logstate.TrimEpochs(st.Epochs, st.LogStart, st.End+1)

@@ -267,6 +267,10 @@ func (s *scanner) isGapConfirmed(b *Batch) bool {
 	if s.damage != nil || b.BaseOffset <= s.next || b.LastOffset() >= s.limit || b.LastOffset() < 0 {
 		return false
 	}
+	// A truncation computes the checksum of the remaining bytes again, so a checksum can cover a corrupted offset.
+	if bases := s.impliedBases(b); len(bases) > 0 && bases[0] < b.BaseOffset {
+		return false
+	}
 	sums, _, _ := segment.DecodeSums(s.log.readFile(segment.SumsFile, 0))
 	confirmedTo := b.Pos
 	for _, sum := range s.liveSums(sums) {
