@@ -77,7 +77,7 @@ func Diagnose(now, earlier *Sample) *Cause {
 	if len(unknown) > 0 {
 		return &Cause{
 			NoLeader, fmt.Sprintf("%s has no leader that responds%s", unknown[0].name(), alsoFor(len(unknown)-1)),
-			"chronik cluster status",
+			advice.Command("cluster status").String(),
 		}
 	}
 	if len(waiting) == 0 {
@@ -101,7 +101,7 @@ func Diagnose(now, earlier *Sample) *Cause {
 			OpenTransaction,
 			fmt.Sprintf("an open transaction keeps read_committed consumers of %s at offset %d", p.name(),
 				p.LastStable),
-			"chronik txn list",
+			advice.Command("txn list").String(),
 		}
 	}
 	if earlier == nil {
@@ -257,8 +257,7 @@ func stalledCause(stalled []*Partition, othersKeepUp bool, seconds float64) *Cau
 	} else {
 		text += fmt.Sprintf("; it is at offset %d, and no member is assigned to it", p.FirstUnread)
 	}
-	return &Cause{StalledPartition, text, fmt.Sprintf("chronik consume %s --partition %d --from %d --count 1",
-		advice.Quote(p.Topic), p.Partition, p.FirstUnread)}
+	return &Cause{StalledPartition, text, consumeUnread(p, 1).String()}
 }
 
 // skewedCause returns a cause if a partition gets most of the new records of its topic, and at least three times the
@@ -280,8 +279,7 @@ func skewedCause(p *Partition, changes []change) *Cause {
 		SkewedPartition,
 		fmt.Sprintf("%s gets %d %% of the new records of its topic, more than one consumer reads", p.name(),
 			100*own/(own+others)),
-		fmt.Sprintf("look for a frequent key: chronik consume %s --partition %d --from %d --count 20 -o ndjson",
-			advice.Quote(p.Topic), p.Partition, p.FirstUnread),
+		consumeUnread(p, 20).Flag("-o", "ndjson").Because("look for a frequent key").String(),
 	}
 }
 
@@ -294,7 +292,13 @@ func slowAdvice(s *Sample) string {
 }
 
 func watchCommand(s *Sample, window string) string {
-	return fmt.Sprintf("chronik group describe %s --for %s", advice.Quote(s.Group), window)
+	return advice.Command("group describe", s.Group).Flag("--for", window).String()
+}
+
+// consumeUnread returns the command that prints the first unread records of a partition.
+func consumeUnread(p *Partition, count int) advice.Step {
+	return advice.Command("consume", p.Topic).Flag("--partition", p.Partition).Flag("--from", p.FirstUnread).
+		Flag("--count", count)
 }
 
 // alsoFor returns a remark that a statement holds for n more partitions.

@@ -54,9 +54,7 @@ func reportError(a *output.App, cmd *cobra.Command, err error) int {
 		return output.ExitClean
 	}
 	code := output.ExitCode(err)
-	if text := err.Error(); text != "" {
-		fmt.Fprintf(a.WithSuggestions(a.Err), "chronik: %s\n", text)
-	}
+	a.PrintError(err)
 	if code == output.ExitUsage {
 		help := "chronik help"
 		if cmd.HasParent() {

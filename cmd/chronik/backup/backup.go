@@ -67,14 +67,13 @@ func (s *source) open(ctx context.Context, url string) (*archive.Archive, error)
 	return opened, s.explain(err)
 }
 
-// command returns the command line of a subcommand for this archive.
-func (s *source) command(name string) string {
-	line := "chronik archive " + name + " " + advice.Quote(s.url)
-	if s.keyFile != "" {
-		line += " --key-file " + advice.Quote(s.keyFile)
-	}
-	return line
+// command returns a command, such as "archive verify", that reads this archive.
+func (s *source) command(name string) advice.Step {
+	return advice.Command(name, s.url).OptionalFlag("--key-file", s.keyFile)
 }
+
+// verifyDeep returns the command that finds the points and offsets that damage affects.
+func (s *source) verifyDeep() advice.Step { return s.command("archive verify").Switch("--deep") }
 
 // explain adds the URL and the next step to an error of the archive.
 func (s *source) explain(err error) error {
@@ -87,7 +86,7 @@ func (s *source) explain(err error) error {
 	case errors.Is(err, store.ErrOffline):
 		return fmt.Errorf("%s: %w; %s", s.url, err, store.OfflineAdvice)
 	case isMissing:
-		return fmt.Errorf("%s: %w; to find the points that are intact, run: %s --deep", s.url, err, s.command("verify"))
+		return fmt.Errorf("%s: %w; to find the points that are intact, run: %s", s.url, err, s.verifyDeep())
 	case code == output.ExitRefused, code == output.ExitVersion, errors.Is(err, archive.ErrNoPoint),
 		archive.IsDamage(err):
 		return fmt.Errorf("%s: %w", s.url, err)

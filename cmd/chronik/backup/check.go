@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -49,8 +50,9 @@ Exit codes with --wait: 0 no damage, 3 the archive is damaged, 14 the check has 
 				}
 				var verdict error
 				if wait > 0 {
-					r, err := awaitCheck(cmd.Context(), wait, func() (*archivereport.Report, error) {
-						return pollCheck(cmd.Context(), o)
+					ctx := advice.NewContext(cmd.Context(), s.Advice)
+					r, err := awaitCheck(ctx, wait, func() (*archivereport.Report, error) {
+						return pollCheck(ctx, o)
 					})
 					if err != nil {
 						return err
@@ -117,7 +119,7 @@ func awaitCheck(
 		}
 		if time.Since(began) >= limit {
 			return nil, output.Errorf(output.ExitTimeout, "%w", errors.Join(fmt.Errorf("the check has not finished "+
-				"within %v, and continues; next: chronik archive status", limit), err))
+				"within %v, and continues; next: %s", limit, advice.FromContext(ctx).Command("archive status")), err))
 		}
 		select {
 		case <-ctx.Done():
@@ -135,5 +137,5 @@ func describeCheck(r *archivereport.Report) (session.Change, error) {
 	}
 	change.Detail = humanize.Count(r.Catalog.Damaged, "damaged object")
 	return change, output.Errorf(output.ExitCorrupt, "the archive is damaged, and the cluster uploads the affected "+
-		"partitions again; to see which points are lost, run: %s --deep", (&source{r.URL, r.KeyFile}).command("verify"))
+		"partitions again; to see which points are lost, run: %s", (&source{r.URL, r.KeyFile}).verifyDeep())
 }

@@ -104,16 +104,16 @@ func (o *rehearseOptions) rehearse(ctx context.Context, a *output.App, url strin
 	// A running cluster adds points, so the point is named by its number from here on.
 	at := o.at
 	if when.Topic == "" {
-		when, at = restore.When{Point: plan.Point}, fmt.Sprint(plan.Point)
+		when = restore.When{Point: plan.Point}
+		at = fmt.Sprint(plan.Point)
 	}
 	r := &rehearsal{URL: o.url, Plan: plan}
-	r.Command = fmt.Sprintf("chronik serve --restore %s --at %s", advice.Quote(o.url), advice.Quote(at))
-	if n := len(plan.Incomplete()); n > 0 {
-		r.Command += fmt.Sprintf(" --accept-loss %d", n)
-	}
+	serve := advice.Command("serve").Flag("--restore", o.url).Flag("--at", at).
+		OptionalFlag("--accept-loss", len(plan.Incomplete()))
 	if o.keyFile != "" {
-		r.Command += " --set " + advice.Quote("chronik.archive.key.file="+o.keyFile)
+		serve = serve.Flag("--set", "chronik.archive.key.file="+o.keyFile)
 	}
+	r.Command = serve.String()
 	if !o.planOnly {
 		r.Result, err = o.restoreToTemporaryNode(ctx, a, plan, when)
 	}

@@ -73,7 +73,7 @@ func (o *statusOptions) showCluster(cmd *cobra.Command, a *output.App) error {
 		if err != nil {
 			return nil, err
 		}
-		return judge(nodes)
+		return judge(nodes, s.Advice)
 	})
 	if st == nil {
 		return err

@@ -29,6 +29,8 @@ type clusterStatus struct {
 	Nodes    []nodeStatus          `json:"nodes"`
 	Problems []problem             `json:"problems"`
 	Next     []string              `json:"next"`
+
+	scope advice.Scope
 }
 
 type problem struct {
@@ -55,7 +57,8 @@ func askNodes(s *session.Session) ([]nodeStatus, error) {
 	if err != nil {
 		return nil, s.RequestError(action, err)
 	}
-	nodes, denied := make([]nodeStatus, len(metadata.Brokers)), make([]bool, len(metadata.Brokers))
+	nodes := make([]nodeStatus, len(metadata.Brokers))
+	denied := make([]bool, len(metadata.Brokers))
 	var wg sync.WaitGroup
 	for i, id := range metadata.Brokers.NodeIDs() {
 		wg.Go(func() {
@@ -68,31 +71,34 @@ func askNodes(s *session.Session) ([]nodeStatus, error) {
 			}
 		})
 	}
-	if wg.Wait(); slices.Contains(denied, true) {
+	wg.Wait()
+	if slices.Contains(denied, true) {
 		return nil, s.RequestError(action, kerr.ClusterAuthorizationFailed, session.NeedsCluster(acl.Describe))
 	}
 	return nodes, nil
 }
 
 // judge combines the reports of the nodes.
-func judge(nodes []nodeStatus) (*clusterStatus, error) {
-	st := &clusterStatus{Verdict: degraded, Nodes: nodes, Problems: []problem{}, Next: []string{}}
+func judge(nodes []nodeStatus, scope advice.Scope) (*clusterStatus, error) {
+	st := &clusterStatus{Verdict: degraded, Nodes: nodes, Problems: []problem{}, Next: []string{}, scope: scope}
 	for _, n := range nodes {
 		st.Archive = archivereport.Better(st.Archive, n.Archive)
 	}
 	isSilent := func(n nodeStatus) bool { return !n.Responds }
 	if st.Archive == nil && (len(nodes) == 0 || slices.ContainsFunc(nodes, isSilent)) {
 		return nil, output.Errorf(output.ExitUnreachable,
-			"the state of the archive is unknown, because not all nodes respond; next: chronik cluster status")
+			"the state of the archive is unknown, because not all nodes respond; next: %s",
+			scope.Command("cluster status"))
 	} else if st.Archive == nil {
 		return nil, output.Errorf(output.ExitNotFound, "the cluster has no archive, so nothing is backed up; set "+
-			"chronik.archive.url on every chronik node, or read an archive with: chronik archive status URL")
+			"chronik.archive.url on every chronik node, or read an archive with: %s",
+			scope.Command("archive status", "URL"))
 	}
 	for _, n := range nodes {
 		st.addProblemsOf(n)
 	}
 	if c := st.Archive.Catalog; c != nil && c.Damaged > 0 {
-		st.Next = append(st.Next, st.source().command("verify")+" --deep")
+		st.Next = append(st.Next, st.source().verifyDeep().String())
 	}
 	if gaps := st.Archive.OpenGaps; gaps > 0 {
 		st.addProblem(condition.ClusterWide, fmt.Sprintf("records of %s may be removed before they are archived",
@@ -110,7 +116,7 @@ func (st *clusterStatus) source() *source { return &source{st.Archive.URL, st.Ar
 func (st *clusterStatus) addProblemsOf(n nodeStatus) {
 	switch {
 	case !n.Responds:
-		st.addProblem(n.ID, "no response", "chronik cluster status")
+		st.addProblem(n.ID, "no response", st.scope.Command("cluster status").String())
 	case n.Archive == nil:
 		st.addProblem(n.ID, "no archive is configured, so the partitions led there are not backed up",
 			fmt.Sprintf("set chronik.archive.url on node %d, upgrade it if necessary, and restart it", n.ID))
@@ -123,7 +129,7 @@ func (st *clusterStatus) addProblemsOf(n nodeStatus) {
 			c.Next = ""
 		}
 		if c.Kind == condition.NoQuorum || c.Kind.ConcernsArchive() {
-			st.addProblem(c.Node, c.Text, c.Next)
+			st.addProblem(c.Node, c.Text, st.scope.Complete(c.Next))
 		}
 	}
 }
@@ -132,7 +138,8 @@ func (st *clusterStatus) addProblemsOf(n nodeStatus) {
 func (st *clusterStatus) addProblem(node int32, text, next string) {
 	i := slices.IndexFunc(st.Problems, func(p problem) bool { return p.Text == text })
 	if i < 0 {
-		i, st.Problems = len(st.Problems), append(st.Problems, problem{Text: text})
+		i = len(st.Problems)
+		st.Problems = append(st.Problems, problem{Text: text})
 	}
 	if node != condition.ClusterWide {
 		st.Problems[i].Nodes = append(st.Problems[i].Nodes, node)
@@ -231,7 +238,7 @@ func (st *clusterStatus) writeText(w io.Writer) error {
 	}
 	writeEncryption(w, r.KeyFile != "")
 	if r.Catalog != nil {
-		writeField(w, "topics", "for their changes, run %s", st.source().command("status"))
+		writeField(w, "topics", "for their changes, run %s", st.source().command("archive status"))
 	}
 	return writeSteps(w, st.Next)
 }

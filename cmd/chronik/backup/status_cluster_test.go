@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 )
 
 // healthyNodes returns three nodes, of which node 2 is the writer.
@@ -46,7 +47,7 @@ func TestClusterStatus(t *testing.T) {
 		nodes := healthyNodes()
 		c.change(nodes)
 		var out strings.Builder
-		st, err := judge(nodes)
+		st, err := judge(nodes, advice.Scope{})
 		if err != nil {
 			out.WriteString(err.Error())
 		} else if err = st.writeText(&out); err == nil {
@@ -65,7 +66,7 @@ func TestClusterStatus(t *testing.T) {
 func TestWaitNeedsAPointFromAfterItsStart(t *testing.T) {
 	nodes := healthyNodes()
 	nodes[0].Archive.LagSeconds = 1
-	st, _ := judge(nodes)
+	st, _ := judge(nodes, advice.Scope{})
 	if st.hasCaughtUp(3*time.Second) || !st.hasCaughtUp(5*time.Second) {
 		t.Error("the writer's lag of 4 s does not decide")
 	}

@@ -97,7 +97,7 @@ func (s *source) readStatus(ctx context.Context, a *archive.Archive, topic strin
 		st.Findings = append(st.Findings, reportedFinding(d))
 	}
 	if len(st.Findings) > 0 {
-		st.Next = append(st.Next, "find the affected offsets and points: "+s.command("verify")+" --deep")
+		st.Next = append(st.Next, s.verifyDeep().Because("find the affected offsets and points").String())
 	}
 	return st, nil
 }
@@ -179,7 +179,8 @@ func writeCatalog(w io.Writer, c *archivereport.Catalog) {
 func writeGaps(w io.Writer, c *archivereport.Catalog) {
 	shown := c.NewestGaps[max(len(c.NewestGaps)-maxNamed, 0):]
 	if older := c.PointGaps - len(shown); older > 0 {
-		writeField(w, "gap", "%d older ones are listed by `chronik archive status URL -o json`", older)
+		writeField(w, "gap", "%d older ones are listed by `%s`", older,
+			advice.Command("archive status", "URL").Flag("-o", "json"))
 	}
 	for _, g := range shown {
 		points := "no point"

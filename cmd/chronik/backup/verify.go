@@ -288,7 +288,7 @@ func (v *verification) newestRestorable() uint64 {
 }
 
 func (s *source) adviseAfterVerify(v *verification) (steps []string) {
-	deep := s.command("verify") + " --deep"
+	deep := s.verifyDeep().String()
 	steps = []string{}
 	if slices.ContainsFunc(v.Findings, func(f objectFinding) bool { return f.Offline }) {
 		steps = append(steps, store.OfflineAdvice+"; then run: "+deep)
@@ -304,10 +304,11 @@ func (s *source) adviseAfterVerify(v *verification) (steps []string) {
 		return append(steps, "find the affected offsets and points: "+deep)
 	}
 	steps = append(steps, "if a copy or the bucket's versioning has these objects, put them back and run: "+deep)
-	steps = append(steps, "if the cluster still runs, have it upload the affected partitions again: chronik archive check")
+	steps = append(steps, "if the cluster still runs, have it upload the affected partitions again: "+
+		advice.Command("archive check").String())
 	if point := v.newestRestorable(); point > 0 {
-		steps = append(steps, fmt.Sprintf("see what the newest unaffected point restores: %s --at %d --plan",
-			s.command("rehearse"), point))
+		steps = append(steps, s.command("archive rehearse").Flag("--at", point).Switch("--plan").
+			Because("see what the newest unaffected point restores").String())
 	}
 	return steps
 }

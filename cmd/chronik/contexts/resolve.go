@@ -9,6 +9,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -112,8 +113,8 @@ func (t Target) RequireBootstrap() error {
 }
 
 func missingAddress(name string) error {
-	return usage.Errorf("context %s has no bootstrap address; add one with 'chronik context set %s --bootstrap "+
-		"HOST:PORT'", name, name)
+	return usage.Errorf("context %s has no bootstrap address; add one with %s", name,
+		advice.Command("context set", name).Flag("--bootstrap", "HOST:PORT").Quoted())
 }
 
 // Label names the context for a prompt, as in "context prod (db1:9092)". It is empty if no context is in use.

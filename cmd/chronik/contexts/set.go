@@ -99,7 +99,7 @@ func setContext(a *output.App, cmd *cobra.Command, name string, given Settings, 
 	if use {
 		warnIfOverridden(a, name)
 	} else if f.Current != name {
-		a.Hint("To use it, pass --context %s, or run: chronik context use %s", name, name)
+		a.Hint("To use it, pass --context %s, or run: %s", name, advice.Command("context use", name))
 	}
 	return nil
 }
@@ -173,8 +173,8 @@ func (s Settings) fileWarnings() (warnings []string) {
 	for _, path := range secretFiles {
 		// Windows has no permission bits.
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o004 != 0 && runtime.GOOS != "windows" {
-			warnings = append(warnings, fmt.Sprintf("%s holds a secret and is world-readable; run: chmod 600 %s", path,
-				advice.Quote(path)))
+			warnings = append(warnings, fmt.Sprintf("%s holds a secret and is world-readable; run: %s", path,
+				advice.Program("chmod 600", path)))
 		}
 	}
 	return warnings

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/term"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // IsTerminal reports whether a stream is a terminal.
@@ -30,8 +32,9 @@ func NameCluster(ctx context.Context, name string) {
 	}
 }
 
-// inCluster prefixes a consequence with the name from NameCluster.
+// inCluster escapes a consequence, and prefixes it with the name from NameCluster.
 func (a *App) inCluster(consequence string) string {
+	consequence = advice.Escape(consequence)
 	if a.cluster == "" {
 		return consequence
 	}
@@ -81,6 +84,8 @@ func (a *App) confirm(yes bool, consequence, warning, word string) error {
 		return nil
 	}
 	consequence = a.inCluster(consequence)
+	// The user types the name as the prompt shows it.
+	word = strings.TrimSpace(advice.Escape(word))
 	if !IsTerminal(a.In) || !IsTerminal(a.Err) {
 		return Refusedf(
 			"refused: %s; nothing was changed. There is no terminal to ask for confirmation: run it again with --yes",
@@ -109,6 +114,6 @@ func capitalize(s string) string {
 // Hint prints advice to stderr, but only if that is a terminal.
 func (a *App) Hint(format string, args ...any) {
 	if IsTerminal(a.Err) {
-		fmt.Fprintf(a.Err, format+"\n", args...)
+		fmt.Fprintln(a.Err, advice.Escape(fmt.Sprintf(format, args...)))
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"golang.org/x/term"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // PromptPassword reads a password from the terminal without echoing it. It opens /dev/tty, so it works while standard
@@ -23,7 +25,7 @@ func PromptPassword(prompt string) (password string, err error) {
 		return "", errNoTerminal
 	}
 	defer func() { err = errors.Join(err, term.Restore(int(terminal.Fd()), savedState)) }()
-	password, err = term.NewTerminal(terminal, "").ReadPassword(prompt + ": ")
+	password, err = term.NewTerminal(terminal, "").ReadPassword(advice.Escape(prompt) + ": ")
 	if errors.Is(err, io.EOF) {
 		_, _ = io.WriteString(terminal, "\r\n") // end the prompt's line
 		return "", &ExitError{Code: ExitFailed, Err: errors.New("interrupted")}

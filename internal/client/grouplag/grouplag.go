@@ -36,6 +36,9 @@ func Explain(s *session.Session, g *groupstate.Group, earlier *lag.Sample, now t
 		g.OffsetsExpiry = findOffsetsExpiry(s, g)
 	}
 	g.Cause = lag.Diagnose(SampleOf(g, now), earlier)
+	if g.Cause != nil {
+		g.Cause.Next = s.Advice.Complete(g.Cause.Next)
+	}
 }
 
 // SampleOf returns a group in the form that package lag compares.

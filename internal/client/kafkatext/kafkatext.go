@@ -4,7 +4,6 @@ package kafkatext
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -110,16 +109,6 @@ func ParsePartitions(names []string) (kadm.TopicsSet, error) {
 // Duration formats a number of seconds, rounded to a whole second.
 func Duration(seconds float64) string {
 	return time.Duration(seconds * float64(time.Second)).Round(time.Second).String()
-}
-
-// CommandLine returns a command with one argument and its flags, in an order that also works if the argument begins
-// with a dash.
-func CommandLine(command, argument string, flags ...string) string {
-	words := slices.Concat([]string{command, advice.Quote(argument)}, flags)
-	if strings.HasPrefix(argument, "-") {
-		words = slices.Concat([]string{command}, flags, []string{"--", advice.Quote(argument)})
-	}
-	return strings.Join(words, " ")
 }
 
 // JoinIDs formats broker IDs as a comma-separated list.

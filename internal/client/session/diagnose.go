@@ -90,7 +90,7 @@ func (s *Session) DiagnoseTopic(topic, down string, writes bool) error {
 	}
 	for _, c := range st.Conditions {
 		if c.Kind == condition.CoordinatorFailed && slices.Contains(c.Topics, topic) && c.Next != "" {
-			return exit.Errorf(exit.Failed, "%s; %s", c.Text, c.Next)
+			return exit.Errorf(exit.Failed, "%s; %s", c.Text, s.Advice.Complete(c.Next))
 		}
 	}
 	if !writes {

@@ -112,6 +112,9 @@ func (s *Session) TranslateError(err error) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return exit.Errorf(exit.Timeout, "timed out waiting for %s", s.Address)
 	}
+	if fromBroker, ok := err.(*messageError); ok {
+		return &messageError{code: fromBroker.code, message: s.Advice.Complete(fromBroker.message)}
+	}
 	// A wrapped error already has a more specific message, so only a bare error code gets the generic description.
 	if code, bare := err.(*kerr.Error); bare {
 		return &messageError{code: code, message: strings.TrimRight(code.Description, ". ")}

@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/acltext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
@@ -112,7 +113,7 @@ func printImplicitAccess(s *session.Session, w io.Writer) error {
 	if c := settings.Find(entries, "super.users"); c != nil && output.OrEmpty(c.Value) != "" {
 		for user := range strings.SplitSeq(*c.Value, ";") {
 			if _, err := fmt.Fprintf(w, "%s may do everything (super.users)\n",
-				acltext.FormatPrincipal(strings.TrimSpace(user))); err != nil {
+				advice.Escape(acltext.FormatPrincipal(strings.TrimSpace(user)))); err != nil {
 				return err
 			}
 		}

@@ -115,7 +115,7 @@ func (o *aclChangeOptions) add(a *output.App, cmd *cobra.Command, permission acl
 		err = printACLs(a, "acl-"+cmd.Name(), created, "", "")
 	}
 	if permission == acl.Allow && err == nil {
-		warnAboutDenyACLs(s, a.WithSuggestions(a.Err), created)
+		warnAboutDenyACLs(s, a.Err, created)
 	}
 	return errors.Join(append(failures, err)...)
 }
@@ -138,7 +138,7 @@ func warnAboutDenyACLs(s *session.Session, w io.Writer, created []acl.Binding) {
 		})
 	})
 	for _, line := range acltext.Sentences(overriding) {
-		fmt.Fprintf(w, "a deny ACL takes precedence: %s; use 'chronik acl remove' to remove it\n", line)
+		fmt.Fprintf(w, "a deny ACL takes precedence: %s; use %s to remove it\n", line, s.Quoted("acl remove"))
 	}
 }
 
@@ -188,7 +188,7 @@ func (o *aclChangeOptions) remove(a *output.App, cmd *cobra.Command, args []stri
 	})
 	if len(all) == 0 {
 		return output.Errorf(output.ExitNotFound,
-			"no ACL matches these arguments exactly; 'chronik acl list' lists all ACLs")
+			"no ACL matches these arguments exactly; %s lists all ACLs", s.Quoted("acl list"))
 	}
 	if o.dryRun {
 		return printACLs(a, "acl-remove", all, "dry run: would remove: ", "")

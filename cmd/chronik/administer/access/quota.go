@@ -243,7 +243,7 @@ func planQuotaRemoval(
 	at := slices.IndexFunc(all, func(q quotaInfo) bool { return sameEntity(q.components, entity) })
 	if at < 0 {
 		return nil, output.Errorf(output.ExitNotFound,
-			"no quotas are set for %s; 'chronik quota list' lists all quotas", formatEntity(entity))
+			"no quotas are set for %s; %s lists all quotas", formatEntity(entity), s.Quoted("quota list"))
 	}
 	if len(named) > 0 {
 		return named, nil

@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/acltext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -83,7 +84,7 @@ func newUserListCommand(a *output.App) *cobra.Command {
 					if sum.Users > 0 {
 						return nil
 					}
-					_, err := fmt.Fprintln(w, "no users; create one with 'chronik user set NAME'")
+					_, err := fmt.Fprintln(w, "no users; create one with", s.Quoted("user set", "NAME"))
 					return err
 				},
 			})
@@ -108,7 +109,7 @@ func describeUsers(s *session.Session, names ...string) (all []userInfo, err err
 		return nil, fmt.Errorf("%w; Apache Kafka also does not respond if the client is not authorized to describe "+
 			"users, in which case an administrator can grant access: %s",
 			s.RequestError("list the users", err), acltext.AllowCommand(s.Dialer.User(), acl.Describe,
-				session.NeedsCluster(acl.Describe).Resource))
+				session.NeedsCluster(acl.Describe).Resource).In(s.Advice))
 	}
 	if err != nil {
 		return nil, s.RequestError("list the users", err, session.NeedsCluster(acl.Describe))
@@ -116,7 +117,8 @@ func describeUsers(s *session.Session, names ...string) (all []userInfo, err err
 	for _, d := range described.Sorted() {
 		switch {
 		case errors.Is(d.Err, kerr.ResourceNotFound):
-			return nil, output.Errorf(output.ExitNotFound, "no user %s; 'chronik user list' lists all users", d.User)
+			return nil, output.Errorf(output.ExitNotFound, "no user %s; %s lists all users", d.User,
+				s.Quoted("user list"))
 		case d.Err != nil:
 			return nil, s.RequestError("look up user "+d.User, session.BrokerError(d.Err, d.ErrMessage),
 				session.NeedsCluster(acl.Describe))
@@ -194,7 +196,7 @@ func (o *userRemoveOptions) run(a *output.App, s *session.Session, names []strin
 	err = alterUsers(s, a, "user-remove", session.Change{Result: "removed"}, deletions, nil)
 	if me := s.Dialer.User(); err == nil && slices.Contains(names, me) {
 		fmt.Fprintf(a.Err, "You can no longer authenticate as %s. If no other user may create users, see \"Locked "+
-			"out\" in docs/security.md.\n", me)
+			"out\" in docs/security.md.\n", advice.Escape(me))
 	}
 	return err
 }

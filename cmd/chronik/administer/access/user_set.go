@@ -107,7 +107,13 @@ func (o *userSetOptions) run(a *output.App, cmd *cobra.Command, name string) err
 	if err := alterUsers(s, a, "user-set", success, deletions, set); err != nil {
 		return err
 	}
-	a.Hint("ACLs control what the user may do: see 'chronik acl list %s'", name)
+	if !output.IsTerminal(a.Err) {
+		return nil
+	}
+	// A cluster without an authorizer rejects `acl list`.
+	if _, err := describeACLs(s); err == nil {
+		a.Hint("ACLs control what the user may do: see %s", s.Quoted("acl list", name))
+	}
 	return nil
 }
 

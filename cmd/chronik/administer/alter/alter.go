@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
 )
@@ -89,7 +90,8 @@ func (o *Options) Run(a *output.App, cmd *cobra.Command, kind string, target set
 			Key: pair.Key, Value: &pair.Value, Before: settings.Find(before, pair.Key),
 			DryRun: o.DryRun, target: target,
 		}
-		c.Entity, c.Name = target.Entity(), target.Name
+		c.Entity = target.Entity()
+		c.Name = target.Name
 		if slices.Contains(o.Unset, pair.Key) {
 			c.Value = nil
 		}
@@ -138,6 +140,6 @@ func (c changedSetting) writeText(w io.Writer) error {
 	if c.DryRun {
 		line = "dry run: " + line
 	}
-	_, err := fmt.Fprintln(w, line)
+	_, err := fmt.Fprintln(w, advice.Escape(line))
 	return err
 }

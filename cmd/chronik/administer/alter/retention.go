@@ -6,6 +6,7 @@ import (
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
@@ -38,7 +39,7 @@ func ReviewSettings(a *output.App, s *session.Session, c settings.Change) (any, 
 	case risky || report.Records > 0:
 		a.Warn(text)
 	case c.DryRun:
-		fmt.Fprintln(a.Err, text)
+		fmt.Fprintln(a.Err, advice.Escape(text))
 	}
 	return report, nil
 }

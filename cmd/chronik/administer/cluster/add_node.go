@@ -52,6 +52,7 @@ Changes nothing in the cluster, and overwrites no file in DIR.`,
 				return s.RequestError("read the cluster's metadata", err)
 			}
 			o.DownNodes = s.Inspector().DownNodes(&meta)
+			o.Advice = s.Advice
 			added, err := o.Write(nodes)
 			if err != nil {
 				return err

@@ -10,6 +10,8 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
 )
 
@@ -64,7 +66,7 @@ func (o *describeOptions) run(a *output.App, cmd *cobra.Command, target settings
 		return err
 	}
 	if len(keys) > 0 {
-		if all, err = selectKeys(all, keys, target); err != nil {
+		if all, err = selectKeys(s, all, keys, target); err != nil {
 			return err
 		}
 	}
@@ -80,7 +82,7 @@ func (o *describeOptions) run(a *output.App, cmd *cobra.Command, target settings
 			if sum.Keys > 0 {
 				return nil
 			}
-			_, err := fmt.Fprintf(w, "%s has no overrides\n", target)
+			_, err := fmt.Fprintf(w, "%s has no overrides\n", advice.Escape(target.String()))
 			return err
 		},
 	}
@@ -105,7 +107,9 @@ func (o *describeOptions) run(a *output.App, cmd *cobra.Command, target settings
 }
 
 // selectKeys returns the entries for keys, in the order of keys.
-func selectKeys(all []settings.Entry, keys []string, target settings.Target) ([]settings.Entry, error) {
+func selectKeys(
+	s *session.Session, all []settings.Entry, keys []string, target settings.Target,
+) ([]settings.Entry, error) {
 	byKey := map[string]settings.Entry{}
 	names := make([]string, 0, len(all))
 	for _, c := range all {
@@ -116,7 +120,11 @@ func selectKeys(all []settings.Entry, keys []string, target settings.Target) ([]
 	for _, key := range keys {
 		c, ok := byKey[key]
 		if !ok {
-			next := fmt.Sprintf("'chronik config describe %s' lists all settings", target)
+			describe := s.Advice.Command("config describe", target.Entity())
+			if target.Name != "" {
+				describe = describe.Arg(target.Name)
+			}
+			next := describe.Quoted() + " lists all settings"
 			if suggestion := usage.ClosestName(key, names); suggestion != "" {
 				next = fmt.Sprintf("did you mean %s? %s", suggestion, next)
 			}

@@ -15,7 +15,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -64,7 +63,7 @@ func (o *deleteOffsetsOptions) run(a *output.App, s *session.Session, group stri
 	if err != nil {
 		return err
 	}
-	selected, partitions, err := o.selectOffsets(g)
+	selected, partitions, err := o.selectOffsets(s, g)
 	if err != nil {
 		return err
 	}
@@ -105,7 +104,7 @@ func (o *deleteOffsetsOptions) run(a *output.App, s *session.Session, group stri
 
 // selectOffsets returns the committed offsets that --topic names, and their partitions.
 func (o *deleteOffsetsOptions) selectOffsets(
-	g *groupstate.Group,
+	s *session.Session, g *groupstate.Group,
 ) ([]groupstate.PartitionOffset, kadm.TopicsSet, error) {
 	if g.OffsetsUnknown {
 		return nil, nil, errors.New(g.OffsetsUnknownReason())
@@ -119,8 +118,8 @@ func (o *deleteOffsetsOptions) selectOffsets(
 		assigned[p.Topic] = assigned[p.Topic] || p.Member != ""
 	}
 	notFound := func(what string) error {
-		return output.Errorf(output.ExitNotFound, "group %s has no committed offset for %s; 'chronik group describe "+
-			"%s' lists its offsets", g.Group, what, advice.Quote(g.Group))
+		return output.Errorf(output.ExitNotFound, "group %s has no committed offset for %s; %s lists its offsets",
+			g.Group, what, s.Quoted("group describe", g.Group))
 	}
 	for _, text := range o.topics {
 		topic, numbers, err := parseTopicFlag("--topic", text)

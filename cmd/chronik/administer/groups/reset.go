@@ -183,7 +183,7 @@ func (o *resetOptions) planReset(
 		for _, p := range partitions {
 			if _, ok := found[topic][p]; !ok {
 				return nil, output.Errorf(output.ExitNotFound,
-					"%s has no partition %d; 'chronik topic describe %s' lists them", topic, p, topic)
+					"%s has no partition %d; %s lists them", topic, p, s.Quoted("topic describe", topic))
 			}
 		}
 		for number, b := range found[topic] {
@@ -316,7 +316,8 @@ func printOffsetPlan(a *output.App, kind string, moves []*offsetChange, applied 
 func (c *offsetChange) cells() []string {
 	from, change := "-", "new"
 	if c.From != nil {
-		from, change = strconv.FormatInt(*c.From, 10), fmt.Sprintf("%+d", c.To-*c.From)
+		from = strconv.FormatInt(*c.From, 10)
+		change = fmt.Sprintf("%+d", c.To-*c.From)
 	}
 	return []string{
 		c.Group, c.Topic, strconv.Itoa(int(c.Partition)), from, strconv.FormatInt(c.To, 10), change, c.Error,

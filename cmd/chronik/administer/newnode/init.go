@@ -214,7 +214,7 @@ func (o *initOptions) plan() (*plannedCluster, error) {
 		if len(o.hosts) > 0 {
 			n.Config, n.host = filepath.Join(root, name, propertiesFile), o.hosts[i]
 		}
-		n.Command = "chronik serve --config " + advice.Quote(n.Config)
+		n.Command = advice.Command("serve").Flag("--config", n.Config).String()
 		settings := o.nodeProperties(i, &n, filepath.Join(root, name))
 		cfg := config.New()
 		if err := errors.Join(cfg.LoadProperties(n.Config, []byte(settings)), cfg.Validate()); err != nil {
@@ -400,16 +400,25 @@ func (c *plannedCluster) writeText(w io.Writer) error {
 		fmt.Fprintf(w, "The nodes authenticate each other with certificates signed by %s. In production, store that "+
 			"key away from the nodes: anyone who has it can add a node to the cluster.\n", c.CAKey)
 	}
+	export := func(variable, value string) advice.Step { return advice.Program("export", variable+"="+value) }
+	checks := []advice.Step{
+		export(usage.EnvBootstrap, c.Bootstrap),
+		advice.Command("cluster status"),
+		advice.Command("top").Flag("--admin", c.Nodes[0].Admin),
+	}
 	if c.Client != "" {
 		fmt.Fprintf(w, "User %s is a super user; its password is in %s, which only you can read.\n", superUser,
 			c.Client)
-		_, err := fmt.Fprintf(w, "Then check the cluster from another terminal:\n  export %s=%s\n  chronik cluster "+
-			"status\n  chronik user set alice\n  chronik acl allow alice --producer topic:orders\n"+
-			"  export %s=%s\n  chronik top --admin https://%s\n", usage.EnvCommandConfig, advice.Quote(c.Client),
-			usage.EnvAdminToken, advice.Quote(c.Token), c.Nodes[0].Admin)
-		return err
+		checks = []advice.Step{
+			export(usage.EnvCommandConfig, c.Client),
+			advice.Command("cluster status"),
+			advice.Command("user set", "alice"),
+			advice.Command("acl allow", "alice").Switch("--producer").Arg("topic:orders"),
+			export(usage.EnvAdminToken, c.Token),
+			advice.Command("top").Flag("--admin", "https://"+c.Nodes[0].Admin),
+		}
 	}
-	_, err := fmt.Fprintf(w, "Then check the cluster from another terminal:\n  export %s=%s\n  chronik cluster "+
-		"status\n  chronik top --admin %s\n", usage.EnvBootstrap, c.Bootstrap, c.Nodes[0].Admin)
+	_, err := fmt.Fprintf(w, "Then check the cluster from another terminal:\n  %s\n",
+		strings.Join(advice.Strings(checks), "\n  "))
 	return err
 }

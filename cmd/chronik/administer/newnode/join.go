@@ -21,6 +21,9 @@ import (
 
 // Options describes a node to be added to a running cluster.
 type Options struct {
+	// Advice selects the cluster in the commands that the result suggests.
+	Advice advice.Scope
+
 	Dir, Host, Rack string
 	ID              int32   // a negative ID selects the next one
 	DownNodes       []int32 // members that are not running, whose IDs are in use
@@ -80,7 +83,8 @@ func (o *Options) resolveIDAndHost(nodes []RunningNode) (host string, err error)
 	host = cmp.Or(o.Host, nodes[0].Host)
 	for _, n := range nodes {
 		if n.ID == o.ID {
-			return "", output.Refusedf("node %d is already a member; 'chronik cluster status' shows it", o.ID)
+			return "", output.Refusedf("node %d is already a member; %s shows it", o.ID,
+				o.Advice.Command("cluster status").Quoted())
 		}
 		if o.Host == "" && n.Host != host {
 			return "", usage.Errorf(
@@ -107,7 +111,7 @@ func (o *Options) plan(nodes []RunningNode) (*plannedCluster, *Added, error) {
 		ID: int(o.ID), Config: filepath.Join(o.Dir, name, propertiesFile), Data: filepath.Join(root, name, "data"),
 		Rack: o.Rack,
 	}
-	n.Command = "chronik serve --config " + advice.Quote(n.Config)
+	n.Command = advice.Command("serve").Flag("--config", n.Config).String()
 
 	addressSettings, advertisedPeer := planAddresses(&n, o.withPrepared(nodes, false), host)
 	peers, err := peerAddresses(o.withPrepared(nodes, true), host)
@@ -295,14 +299,14 @@ func (o *Options) nextSteps(n *plannedNode, nodes []RunningNode, advertisedPeer 
 	}
 	if grown && nodes[0].MinISR < 2 {
 		steps = append(steps, "require two replicas for acks=all, which one disk could otherwise acknowledge alone: "+
-			"chronik config set cluster min.insync.replicas=2")
+			o.Advice.Command("config set", "cluster", "min.insync.replicas=2").String())
 	}
-	replicas := ""
+	plan := o.Advice.Command("partition reassign plan")
 	if grown && len(nodes) < defaultNodes {
-		replicas = fmt.Sprintf("--replicas %d ", defaultNodes)
+		plan = plan.Flag("--replicas", defaultNodes)
 	}
-	return append(steps, "reassign replicas to it: chronik partition reassign plan "+replicas+"--out plan.json, then "+
-		"chronik partition reassign apply plan.json")
+	return append(steps, fmt.Sprintf("reassign replicas to it: %s, then %s", plan.Flag("--out", "plan.json"),
+		o.Advice.Command("partition reassign apply", "plan.json")))
 }
 
 // missingReplicationSettings returns, as KEY=VALUE, the static settings that are too low for a cluster of three nodes.

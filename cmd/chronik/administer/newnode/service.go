@@ -36,11 +36,12 @@ func (c *plannedCluster) planServiceFile(n *plannedNode, settings string) {
 	}
 	path := filepath.Join(filepath.Dir(n.Config), servicePropertiesFile)
 	c.files = append(c.files, plannedFile{path, []byte(text.String()), 0o644})
-	n.Install = "sudo install -o chronik -g chronik -m 0600 " + strings.Join(names, " ") + " " + serviceDir
+	n.Install = advice.Program("install -o chronik -g chronik -m 0600", names, serviceDir).Sudo().String()
 }
 
 // serviceStep says how to run a node under the packaged service.
 func (n *plannedNode) serviceStep() string {
-	return "cd " + advice.Quote(filepath.Base(filepath.Dir(n.Config))) + " && " + n.Install +
-		" && sudo systemctl enable --now chronik"
+	return advice.Program("cd", filepath.Base(filepath.Dir(n.Config))).
+		Then(advice.Text(n.Install)).
+		Then(advice.Program("systemctl enable --now", "chronik").Sudo()).String()
 }

@@ -19,7 +19,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -66,7 +65,9 @@ be combined with --group.
            %v value, %h{%k=%v } headers, \n and \t (franz-go's kgo.NewRecordFormatter documents
            all verbs); the default is '%v\n'
   json     one line of JSON per record, without the envelope of -o ndjson
-  raw      only the bytes of the values`,
+  raw      only the bytes of the values
+
+On a terminal, unprintable characters of a record are escaped. A pipe or a file gets them unchanged.`,
 		Example: `  chronik consume orders --until-end
   chronik consume orders --from -10 --format '%p %o %k %v %h{%k=%v }\n'
   chronik consume orders --partition 0 --from 0 --count 5 -o json
@@ -151,6 +152,9 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 	})
 	c.print = func(r *kgo.Record) error { return p.Item(recordtext.NewRecord(r)) }
 	if a.Format == output.FormatTable {
+		if output.IsTerminal(a.Out) {
+			format = format.ForTerminal()
+		}
 		var text []byte
 		c.print = func(r *kgo.Record) (err error) {
 			if text, err = format.Append(text[:0], r); err == nil {
@@ -269,10 +273,11 @@ func (o *consumeOptions) applyCommittedOffsets(
 			continue
 		}
 		if p.IsPastEnd() {
+			reset := s.Advice.Command("group reset-offsets", o.group).
+				Flag("--topic", fmt.Sprintf("%s:%d", topic, p.Partition)).Flag("--to", "OFFSET").Switch("--apply")
 			return output.Refusedf("refused: group %s committed offset %d of %s-%d, which ends at %d: the log was "+
 				"truncated or restored to an older state, and the group would skip the records written since; "+
-				"reset its offset: chronik group reset-offsets %s --topic %s:%d --to OFFSET --apply", o.group,
-				*p.Committed, topic, p.Partition, *p.End, advice.Quote(o.group), topic, p.Partition)
+				"reset its offset: %s", o.group, *p.Committed, topic, p.Partition, *p.End, reset)
 		}
 		b.Offset = *p.Committed
 		all[p.Partition] = b

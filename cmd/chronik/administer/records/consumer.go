@@ -13,6 +13,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -187,7 +188,8 @@ func (c *consumer) corruptBatchError(client *kgo.Client, partition int32) error 
 		where = fmt.Sprintf(" from offset %d", offset)
 	}
 	return fmt.Errorf("cannot read %s-%d%s: the next batch is corrupt (wrong CRC); to diagnose it, run "+
-		"'chronik doctor --live' with the data directory of the partition's leader", c.topic, partition, where)
+		"%s with the data directory of the partition's leader", c.topic, partition, where,
+		advice.Command("doctor").Switch("--live").Quoted())
 }
 
 func (c *consumer) printAndCommit(ctx context.Context, client *kgo.Client, fetches kgo.Fetches) error {

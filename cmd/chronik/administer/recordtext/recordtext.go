@@ -14,10 +14,13 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"chronik.dev/chronik/internal/advice"
 )
 
 // Record is the JSON form of a record. A key or value that is not valid UTF-8 is stored in the _hex field instead. For
@@ -72,6 +75,7 @@ func textOrHex(b []byte) (s *string, digits string) {
 
 // Format formats records as text.
 type Format struct {
+	name   string
 	append func(b []byte, r *kgo.Record) ([]byte, error)
 }
 
@@ -84,9 +88,9 @@ type Format struct {
 func NewFormat(name string) (*Format, error) {
 	switch {
 	case name == "json":
-		return &Format{appendJSON}, nil
+		return &Format{name, appendJSON}, nil
 	case name == "raw":
-		return &Format{func(b []byte, r *kgo.Record) ([]byte, error) { return append(b, r.Value...), nil }}, nil
+		return &Format{name, func(b []byte, r *kgo.Record) ([]byte, error) { return append(b, r.Value...), nil }}, nil
 	case !strings.Contains(name, "%"):
 		return nil, fmt.Errorf("%q is not json, raw or a layout such as '%%o %%k %%v\\n'", name)
 	}
@@ -94,11 +98,48 @@ func NewFormat(name string) (*Format, error) {
 	if err != nil {
 		return nil, fmt.Errorf("layout %q: %w", name, err)
 	}
-	return &Format{func(b []byte, r *kgo.Record) ([]byte, error) { return layout.AppendRecord(b, r), nil }}, nil
+	return &Format{name, func(b []byte, r *kgo.Record) ([]byte, error) { return layout.AppendRecord(b, r), nil }}, nil
 }
 
 // Append appends the text of r to b.
 func (f *Format) Append(b []byte, r *kgo.Record) ([]byte, error) { return f.append(b, r) }
+
+// encodingVerb matches a verb of a layout that prints the length of a key or value, or encodes it, as %v{hex} does.
+var encodingVerb = regexp.MustCompile(`%[KV]|%[kv]\{`)
+
+// ForTerminal returns a format like f that escapes unprintable characters. The line breaks and tabs of a layout stay.
+func (f *Format) ForTerminal() *Format {
+	return &Format{f.name, func(b []byte, r *kgo.Record) ([]byte, error) {
+		if f.name == "json" {
+			text, err := f.append(nil, r)
+			return append(b, advice.EscapeJSON(text)...), err
+		}
+		if !encodingVerb.MatchString(f.name) {
+			return f.append(b, escapeRecord(r))
+		}
+		// Such a verb needs the original bytes, so the result is escaped instead. Only a final line break stays.
+		text, err := f.append(nil, r)
+		line, ended := strings.CutSuffix(string(text), "\n")
+		b = append(b, advice.Escape(line)...)
+		if ended {
+			b = append(b, '\n')
+		}
+		return b, err
+	}}
+}
+
+// escapeRecord returns a copy of r whose key, value and headers are printable.
+func escapeRecord(r *kgo.Record) *kgo.Record {
+	escape := func(b []byte) []byte { return []byte(advice.Escape(string(b))) }
+	escaped := *r
+	escaped.Key = escape(r.Key)
+	escaped.Value = escape(r.Value)
+	escaped.Headers = nil
+	for _, h := range r.Headers {
+		escaped.Headers = append(escaped.Headers, kgo.RecordHeader{Key: advice.Escape(h.Key), Value: escape(h.Value)})
+	}
+	return &escaped
+}
 
 func appendJSON(b []byte, r *kgo.Record) ([]byte, error) {
 	var out strings.Builder

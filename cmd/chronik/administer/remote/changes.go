@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -35,10 +36,9 @@ func ReportChanges(
 				line += " (" + c.Detail + ")"
 			}
 			if c.Note != "" {
-				line += "\n" + c.Note
+				return WriteLines(w, []string{line, c.Note})
 			}
-			_, err := fmt.Fprintln(w, line)
-			return err
+			return WriteLines(w, []string{line})
 		},
 		End: func(ChangeTotals, io.Writer) error { return nil },
 	})
@@ -49,7 +49,8 @@ func ReportChanges(
 			sum.Failed++
 			failures = append(failures, s.RequestError(strings.Join(strings.Fields(verb+" "+noun), " ")+" "+c.Name,
 				c.Err, needs...))
-			c.Result, c.Error = "failed", c.Err.Error()
+			c.Result = "failed"
+			c.Error = c.Err.Error()
 		} else {
 			sum.Done++
 		}
@@ -66,6 +67,6 @@ func ReportChanges(
 // PrintOutlook prints to stderr what remains of the records that a command deletes.
 func PrintOutlook(a *output.App, o dataloss.Outlook) {
 	for _, line := range o.Summary() {
-		fmt.Fprintln(a.Err, line)
+		fmt.Fprintln(a.Err, advice.Escape(line))
 	}
 }

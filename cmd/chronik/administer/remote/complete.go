@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/session"
 )
 
@@ -23,7 +24,8 @@ type CompletionFunc = func(
 func Complete(o *ClientOptions, list func(*session.Session) ([]string, error)) CompletionFunc {
 	return func(_ *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		quick := *o
-		quick.Timeout, quick.noPrompt = completionTimeout, true
+		quick.Timeout = completionTimeout
+		quick.noPrompt = true
 		s, err := quick.Connect(context.Background())
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -39,7 +41,8 @@ func Complete(o *ClientOptions, list func(*session.Session) ([]string, error)) C
 		}
 		var matching []cobra.Completion
 		for _, name := range names {
-			if strings.HasPrefix(name, toComplete) && !given[name] {
+			// The shell would show an unprintable name as it is, and a line break in it would forge a completion.
+			if strings.HasPrefix(name, toComplete) && !given[name] && advice.Escape(name) == name {
 				matching = append(matching, name)
 			}
 		}

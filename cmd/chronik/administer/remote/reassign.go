@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/reassign"
 	"chronik.dev/chronik/internal/client/session"
@@ -70,7 +71,7 @@ func printNotes(a *output.App, result reassign.Result) {
 		Notef(a, "%s", note)
 	}
 	for _, warning := range result.Warnings {
-		fmt.Fprintln(a.WithSuggestions(a.Err), "warning: "+warning)
+		fmt.Fprintln(a.WithSuggestions(a.Err), "warning: "+advice.Escape(warning))
 	}
 }
 
@@ -81,7 +82,7 @@ func Notef(a *output.App, format string, args ...any) {
 	if a.Format != output.FormatTable {
 		to = a.Err
 	}
-	fmt.Fprintf(a.WithSuggestions(to), format+"\n", args...)
+	fmt.Fprintf(a.WithSuggestions(to), "%s\n", advice.Escape(fmt.Sprintf(format, args...)))
 }
 
 // PreviewPlan prints the reassignments that ApplyPlan would submit.

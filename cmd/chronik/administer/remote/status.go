@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 )
 
@@ -35,10 +36,10 @@ func WriteStatus(st *health.Status, w io.Writer) error {
 	return t.Flush()
 }
 
-// WriteLines writes each line, followed by a newline.
+// WriteLines writes each line with advice.Escape applied, followed by a newline.
 func WriteLines(w io.Writer, lines []string) error {
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(w, line); err != nil {
+		if _, err := fmt.Fprintln(w, advice.Escape(line)); err != nil {
 			return err
 		}
 	}

@@ -87,7 +87,8 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 	if err != nil {
 		return err
 	}
-	outlook, mayUndelete := dataloss.Preview(s, operation.Delete, present...), s.MayOnCluster(kmsg.ACLOperationAlter)
+	outlook := dataloss.Preview(s, operation.Delete, present...)
+	mayUndelete := s.MayOnCluster(kmsg.ACLOperationAlter)
 	remote.PrintOutlook(a, outlook)
 	err = o.confirm(a, s, infos, func(t *topicInfo) string { return undoClause(outlook, t) })
 	if err == nil && !o.yes && !o.dryRun {
@@ -113,7 +114,7 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 			Err: session.BrokerError(r.Err, r.ErrMessage),
 		}
 		if !o.dryRun && !infos[i].Internal {
-			change.Note, change.Undo = undoAdvice(outlook, name, mayUndelete)
+			change.Note, change.Undo = undoAdvice(s, outlook, name, mayUndelete)
 		}
 		all = append(all, change)
 	}

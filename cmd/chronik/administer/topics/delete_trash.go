@@ -13,7 +13,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -35,7 +34,7 @@ func undoClause(outlook dataloss.Outlook, t *topicInfo) string {
 }
 
 // undoAdvice returns the note for the report after the deletion of a topic, and the command that undoes it, if any.
-func undoAdvice(outlook dataloss.Outlook, topic string, mayUndelete bool) (note, command string) {
+func undoAdvice(s *session.Session, outlook dataloss.Outlook, topic string, mayUndelete bool) (note, command string) {
 	r, known := outlook.Remains[topic]
 	switch {
 	case outlook.IsUnsupported():
@@ -43,9 +42,9 @@ func undoAdvice(outlook dataloss.Outlook, topic string, mayUndelete bool) (note,
 	case known && r.KeepMS == 0:
 		return "this cannot be undone, because " + r.Reason, ""
 	case !outlook.IsKept(topic):
-		return "'chronik undelete' shows whether this can be undone", ""
+		return s.Quoted("undelete") + " shows whether this can be undone", ""
 	}
-	command = kafkatext.CommandLine("chronik undelete topic", topic, "--apply")
+	command = s.Advice.Command("undelete topic", topic).Switch("--apply").String()
 	step := command
 	if !mayUndelete {
 		step = "ask an administrator to undelete the topic, which needs ALTER on the cluster"
@@ -66,7 +65,8 @@ func checkStillKept(s *session.Session, before dataloss.Outlook) error {
 
 // runPurge is `topic delete --purge`. found has the visible topics.
 func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []string, found kadm.TopicDetails) error {
-	action, args := "purge "+strings.Join(names, ", "), operation.Topics{Names: names}
+	action := "purge " + strings.Join(names, ", ")
+	args := operation.Topics{Names: names}
 	var hidden operation.HiddenTopics
 	if err := s.Operate(action, session.AnyNode, operation.PurgeTopic, false, args, &hidden); err != nil {
 		return err
@@ -83,7 +83,8 @@ func (o *deleteOptions) runPurge(a *output.App, s *session.Session, names []stri
 	for _, name := range names {
 		change := session.Change{Name: name, Result: "deleted", Phrase: "purged"}
 		if o.dryRun {
-			change.Result, change.Phrase = "would be deleted", "would be purged"
+			change.Result = "would be deleted"
+			change.Phrase = "would be purged"
 		}
 		if n := hiddenCount[name]; n > 0 {
 			change.Detail = output.Pluralize(n, "deleted or partly restored topic") + " of this name"

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
@@ -159,10 +160,10 @@ func (t *topicInfo) writeText(w io.Writer) error {
 		fmt.Fprintf(w, "id %s\n", t.ID)
 	}
 	if t.configsErr != nil {
-		fmt.Fprintf(w, "settings not shown: %v\n", t.configsErr)
+		fmt.Fprintf(w, "settings not shown: %s\n", advice.Escape(t.configsErr.Error()))
 	}
 	for _, c := range t.Configs {
-		fmt.Fprintf(w, "%s=%s\n", c.Key, c.ValueText())
+		fmt.Fprintln(w, advice.Escape(c.Key+"="+c.ValueText()))
 	}
 	rows := &output.Table{
 		To: w, Headers: []string{"partition", "leader", "epoch", "replicas", "isr", "start", "end", "size"},
@@ -180,7 +181,7 @@ func (t *topicInfo) writeText(w io.Writer) error {
 	}
 	for _, p := range t.Parts {
 		if p.Error != "" {
-			fmt.Fprintf(w, "partition %d: %s\n", p.Partition, p.Error)
+			fmt.Fprintf(w, "partition %d: %s\n", p.Partition, advice.Escape(p.Error))
 		}
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -75,7 +74,7 @@ An unclean election shows what will be lost and asks for confirmation; without a
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
 				if unclean {
-					return electUnclean(a, s, set, yes, commandLine(cmd, args))
+					return electUnclean(a, s, set, yes, s.Advice.Command("partition elect", args).Switch("--unclean"))
 				}
 				results, err := s.Admin.ElectLeaders(s.Ctx, kadm.ElectPreferredReplica, set)
 				if err != nil {
@@ -92,32 +91,14 @@ An unclean election shows what will be lost and asks for confirmation; without a
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
-// commandLine returns a command as it was given, for a message that offers to repeat it.
-func commandLine(cmd *cobra.Command, args []string) string {
-	line := []string{cmd.CommandPath()}
-	for _, arg := range args {
-		line = append(line, advice.Quote(arg))
-	}
-	cmd.Flags().Visit(func(f *pflag.Flag) {
-		switch list, isList := f.Value.(pflag.SliceValue); {
-		case f.Value.String() == "true":
-			line = append(line, "--"+f.Name)
-		case isList:
-			line = append(line, "--"+f.Name+"="+advice.Quote(strings.Join(list.GetSlice(), ",")))
-		default:
-			line = append(line, "--"+f.Name+"="+advice.Quote(f.Value.String()))
-		}
-	})
-	return strings.Join(line, " ")
-}
-
 // electUnclean shows what each partition would lose, asks for confirmation, and runs the unclean election.
-func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes bool, command string) error {
+func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes bool, command advice.Step) error {
 	meta, err := s.Admin.Metadata(s.Ctx)
 	if err != nil {
 		return s.RequestError("read the cluster's metadata", err)
 	}
-	losses, details := []string{}, map[kafkatext.TopicPartition]string{}
+	var losses []string
+	details := map[kafkatext.TopicPartition]string{}
 	for _, node := range meta.Brokers.NodeIDs() {
 		dirs := s.Inspector().LogDirs(node)
 		if dirs == nil {
@@ -145,7 +126,7 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 			}); {
 			case !ok:
 				return output.Errorf(output.ExitNotFound,
-					"there is no partition %s; 'chronik topic list' lists all topics", p)
+					"there is no partition %s; %s lists all topics", p, s.Quoted("topic list"))
 			case details[p] != "":
 			case d.Leader >= 0:
 				return output.Refusedf("%s is led by node %d and needs no unclean election; nothing was changed", p,
@@ -172,7 +153,7 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 	remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, names...))
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
 		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
-			return fmt.Errorf("%w\nNothing was changed. To do it: %s --yes", err, command)
+			return errors.Join(err, fmt.Errorf("next: %s", command.Switch("--yes")))
 		}
 		return err
 	}
@@ -189,7 +170,8 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 func replicaEndOffset(s *session.Session, node int32, p kafkatext.TopicPartition) (int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	part := kmsg.NewListOffsetsRequestTopicPartition()
-	part.Partition, part.Timestamp = p.Partition, -1
+	part.Partition = p.Partition
+	part.Timestamp = -1
 	// A follower responds only to Kafka's debugging replica ID.
 	req.ReplicaID = -2
 	req.Topics = []kmsg.ListOffsetsRequestTopic{
@@ -225,7 +207,8 @@ func reportElections(
 				if !named {
 					continue
 				}
-				c.Detail, c.Err = "no election was needed", nil
+				c.Detail = "no election was needed"
+				c.Err = nil
 			}
 			all = append(all, c)
 		}

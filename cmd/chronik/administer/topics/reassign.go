@@ -13,7 +13,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/reassign"
@@ -87,7 +86,8 @@ func (o *reassignPlanOptions) run(a *output.App, s *session.Session) error {
 				health.UncordonStep(n).In(s.Advice))
 		}
 		if _, up := nodes[n]; !up {
-			return usage.Errorf("--onto %d: no running node has this ID; 'chronik cluster status' lists the nodes", n)
+			return usage.Errorf("--onto %d: no running node has this ID; %s lists the nodes", n,
+				s.Quoted("cluster status"))
 		}
 	}
 	if len(o.onto) > 0 {
@@ -143,7 +143,7 @@ func (o *reassignPlanOptions) printPlan(a *output.App, s *session.Session, plan 
 			}
 			next := "use --out FILE to save the plan"
 			if sum.File != "" {
-				next = "to start: chronik partition reassign apply " + advice.Quote(sum.File)
+				next = s.Advice.Command("partition reassign apply", sum.File).Because("to start").String()
 			}
 			_, err := fmt.Fprintf(w, "%s, %s to copy; %s\n", output.Pluralize(sum.Partitions, "partition"),
 				humanize.Size(sum.Bytes), next)
@@ -216,7 +216,8 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 	if err != nil {
 		return err
 	}
-	rollback, rollbackFile := reassign.Rollback(s, st, plan), o.rollback
+	rollback := reassign.Rollback(s, st, plan)
+	rollbackFile := o.rollback
 	if rollbackFile != "" {
 		if err := rollback.Save(rollbackFile); err != nil {
 			return err
@@ -229,7 +230,7 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 	}
 	started, err := remote.ApplyPlan(a, s, st, plan, o.throttle)
 	if started && rollbackFile != "" {
-		remote.Notef(a, "to roll back: chronik partition reassign apply %s", advice.Quote(rollbackFile))
+		remote.Notef(a, "to roll back: %s", s.Advice.Command("partition reassign apply", rollbackFile))
 	}
 	return err
 }

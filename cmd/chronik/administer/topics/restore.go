@@ -64,7 +64,8 @@ cluster.`,
 			return nil
 		},
 		RunE: o.WithSession(func(s *session.Session, args []string) error {
-			o.Topic, o.Name = args[0], cmp.Or(o.as, args[0])
+			o.Topic = args[0]
+			o.Name = cmp.Or(o.as, args[0])
 			if o.cancel {
 				return o.runCancel(a, s)
 			}
@@ -119,7 +120,7 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 	}
 	remote.PrintOutlook(a, outlook)
 	if !o.apply {
-		report.Next = o.applyCommand()
+		report.Next = o.applyCommand(s).String()
 		return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
 	}
 	// Only the first plan compares the point with the time that was asked for.
@@ -139,7 +140,7 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w; the restored topic is still hidden, and this command continues: %s", err,
-			o.applyCommand())
+			o.applyCommand(s))
 	}
 	if err := o.commitOffsets(s, plan); err != nil {
 		return fmt.Errorf("topic %s is restored, but not all offsets of its groups are: %w", o.Name, err)
@@ -158,7 +159,7 @@ func (o *restoreOptions) request(s *session.Session, apply bool, plan *operation
 		return output.Refusedf("topic %s exists; add --as NAME to keep both, or --replace to move it to the trash",
 			o.Topic)
 	case errors.Is(err, kerr.ResourceNotFound):
-		return output.Errorf(output.ExitNotFound, "%w; 'chronik archive status' shows what can be restored", err)
+		return output.Errorf(output.ExitNotFound, "%w; %s shows what can be restored", err, s.Quoted("archive status"))
 	}
 	return err
 }
@@ -198,8 +199,8 @@ func checkRoom(a *output.App, s *session.Session, plan *operation.RestorePlan) e
 		return nil
 	}
 	slices.Sort(shortages)
-	return output.Errorf(output.ExitNoSpace, "%s; nothing was changed. Free disk space or enlarge the disk; 'chronik "+
-		"undelete' shows what the trash takes", strings.Join(shortages, "; "))
+	return output.Errorf(output.ExitNoSpace, "%s; nothing was changed. Free disk space or enlarge the disk; %s "+
+		"shows what the trash takes", strings.Join(shortages, "; "), s.Quoted("undelete"))
 }
 
 // checkReplacement rejects a restore that would change the topic or the offsets under running consumers, or lose the
@@ -241,8 +242,8 @@ func (o *restoreOptions) awaitFill(a *output.App, s *session.Session, topic oper
 			operation.RestoreStatus, topic)
 		if len(all) == 0 && errors.Is(errors.Join(errs...), kerr.InvalidRequest) {
 			return fillError{fmt.Errorf("the restore of topic %s has ended: another command has finished or canceled "+
-				"it, or a node has discarded it because its disk was low on space; 'chronik topic list' and the "+
-				"nodes' logs show which", o.Topic)}
+				"it, or a node has discarded it because its disk was low on space; %s and the "+
+				"nodes' logs show which", o.Topic, s.Quoted("topic list"))}
 		} else if len(all) == 0 {
 			return cmp.Or(append(errs, errors.New("no node is live"))...)
 		}
@@ -255,7 +256,8 @@ func (o *restoreOptions) awaitFill(a *output.App, s *session.Session, topic oper
 					operation.Topics{Names: []string{o.Name}}, &operation.HiddenTopics{})
 				return fillError{errors.Join(fmt.Errorf("cannot restore topic %s: %s", o.Topic, p.Failure), err)}
 			}
-			done, total = done+p.Done, total+p.Total
+			done += p.Done
+			total += p.Total
 		}
 		bar.Update(done, total)
 		if (total > done && output.IsTerminal(a.Err)) || time.Since(reported) < fillReportInterval {
@@ -289,7 +291,8 @@ func (o *restoreOptions) commitOffsets(s *session.Session, plan *operation.Resto
 	for _, group := range groupsOf(plan) {
 		req := kmsg.NewPtrOffsetCommitRequest()
 		topic.Partitions = byGroup[group]
-		req.Group, req.Topics = group, []kmsg.OffsetCommitRequestTopic{topic}
+		req.Group = group
+		req.Topics = []kmsg.OffsetCommitRequestTopic{topic}
 		s.RenewTimeout()
 		if err := s.RetryCoordinator(func() error { return fetchAndCommit(s, req) }); err != nil {
 			needs := append(session.Needs(acl.Group, acl.Read, group), session.Needs(acl.Topic, acl.Read, o.Name)...)
@@ -317,19 +320,15 @@ func fetchAndCommit(s *session.Session, req *kmsg.OffsetCommitRequest) error {
 	return err
 }
 
-func (o *restoreOptions) applyCommand() string {
-	flags := []string{"--at " + advice.Quote(o.At)}
-	add := func(wanted bool, flag string) {
-		if wanted {
-			flags = append(flags, flag)
-		}
-	}
-	add(o.From != "", "--from "+advice.Quote(o.From))
-	add(o.as != "", "--as="+o.as)
-	add(o.Replace, "--replace")
-	add(o.Groups, "--groups")
-	add(o.AcceptLoss > 0, fmt.Sprint("--accept-loss ", o.AcceptLoss))
-	return kafkatext.CommandLine("chronik topic restore", o.Topic, append(flags, "--apply")...)
+func (o *restoreOptions) applyCommand(s *session.Session) advice.Step {
+	return s.Advice.Command("topic restore", o.Topic).
+		Flag("--at", o.At).
+		OptionalFlag("--from", o.From).
+		OptionalFlag("--as", o.as).
+		OptionalFlag("--replace", o.Replace).
+		OptionalFlag("--groups", o.Groups).
+		OptionalFlag("--accept-loss", o.AcceptLoss).
+		Switch("--apply")
 }
 
 func (r restoreReport) print(w io.Writer) error {
@@ -360,8 +359,7 @@ func (r restoreReport) print(w io.Writer) error {
 	if r.Next != "" {
 		lines = append(lines, "next: "+r.Next)
 	}
-	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
-	return err
+	return remote.WriteLines(w, lines)
 }
 
 // runCancel is `topic restore --cancel`.
@@ -372,13 +370,13 @@ func (o *restoreOptions) runCancel(a *output.App, s *session.Session) error {
 		return err
 	}
 	if len(hidden.Topics) == 0 {
-		return output.Errorf(output.ExitNotFound, "no topic is being restored to the name %s; 'chronik undelete' "+
-			"lists the hidden topics", o.Name)
+		return output.Errorf(output.ExitNotFound, "no topic is being restored to the name %s; %s "+
+			"lists the hidden topics", o.Name, s.Quoted("undelete"))
 	}
 	change := session.Change{Name: o.Name, Result: "canceled"}
 	if !o.apply {
 		change.Result = "would be canceled"
-		change.Note = "next: " + kafkatext.CommandLine("chronik topic restore", o.Name, "--cancel", "--apply")
+		change.Note = "next: " + s.Advice.Command("topic restore", o.Name).Switch("--cancel", "--apply").String()
 	}
 	return remote.ReportChanges(a, s, "topic-restore-cancel", "cancel", "restore of", []session.Change{change})
 }

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
@@ -56,6 +57,8 @@ type topicTotals struct {
 	UnderReplicated int `json:"under_replicated"`
 
 	health.TopicProblems
+
+	scope advice.Scope
 }
 
 func newListCommand(a *output.App) *cobra.Command {
@@ -159,7 +162,7 @@ func printTopics(a *output.App, lines []topicRow, sizes bool, problems health.To
 		}
 	}
 	p := a.NewPrinter("topic-list", rows)
-	sum := topicTotals{TopicProblems: problems}
+	sum := topicTotals{TopicProblems: problems, scope: a.Advice}
 	for _, line := range lines {
 		sum.Topics++
 		sum.Partitions += line.Partitions
@@ -201,7 +204,7 @@ func (t topicRow) stateText() string {
 
 func (t topicTotals) writeText(w io.Writer) error {
 	if t.Topics == 0 {
-		_, err := fmt.Fprintln(w, "no topics; create one with 'chronik topic create NAME'")
+		_, err := fmt.Fprintln(w, "no topics; create one with", t.scope.Command("topic create", "NAME").Quoted())
 		return err
 	}
 	line := output.Pluralize(t.Topics, "topic") + ", " + output.Pluralize(t.Partitions, "partition")

@@ -83,8 +83,8 @@ func (o *abortOptions) abortByID(a *output.App, s *session.Session, name string)
 	case !t.isOpen():
 		return output.Refusedf("transactional ID %s has no open transaction (%s); nothing was changed", name, t.State)
 	case t.State != "Ongoing":
-		return output.Refusedf("the transaction of %s is already completing (%s); 'chronik txn describe %[1]s' shows "+
-			"what it is waiting for", name, t.State)
+		return output.Refusedf("the transaction of %s is already completing (%s); %s shows what it is waiting for",
+			name, t.State, s.Quoted("txn describe", name))
 	}
 	where := output.Pluralize(len(t.Partitions), "partition")
 	if err := a.Confirm(o.yes,
@@ -104,7 +104,8 @@ func (o *abortOptions) abortByID(a *output.App, s *session.Session, name string)
 // transaction. It retries until the abort has completed.
 func fenceProducer(s *session.Session, ctx context.Context, t *txnRow) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout*1000)
+	req.TransactionalID = &t.ID
+	req.TransactionTimeoutMillis = int32(t.Timeout * 1000)
 	for {
 		resp, err := req.RequestWith(ctx, s.Client)
 		if err == nil {
@@ -117,7 +118,7 @@ func fenceProducer(s *session.Session, ctx context.Context, t *txnRow) error {
 		case <-ctx.Done():
 			if errors.Is(err, kerr.ConcurrentTransactions) {
 				return output.Errorf(output.ExitTimeout, "the abort has started, but its markers have not reached "+
-					"all partitions; 'chronik txn describe %s' shows which are missing", t.ID)
+					"all partitions; %s shows which are missing", s.Quoted("txn describe", t.ID))
 			}
 			return err
 		case <-time.After(session.CoordinatorBackoff):
@@ -133,8 +134,8 @@ func (o *abortOptions) abortHanging(a *output.App, s *session.Session) error {
 		return err
 	}
 	if _, ok := all[p.Topic].Partitions[p.Partition]; !ok {
-		return output.Errorf(output.ExitNotFound, "there is no partition %s; 'chronik topic describe %s' lists them", p,
-			p.Topic)
+		return output.Errorf(output.ExitNotFound, "there is no partition %s; %s lists them", p,
+			s.Quoted("topic describe", p.Topic))
 	}
 	open, err := listOpenTxns(s, kadm.TopicsSet{p.Topic: {p.Partition: {}}})
 	if err != nil {
@@ -143,7 +144,8 @@ func (o *abortOptions) abortHanging(a *output.App, s *session.Session) error {
 	i := slices.IndexFunc(open, func(t openTxn) bool { return t.firstOffset == o.start })
 	if i < 0 {
 		return output.Errorf(output.ExitNotFound,
-			"no open transaction starts at offset %d of %s; 'chronik txn list' lists the open transactions", o.start, p)
+			"no open transaction starts at offset %d of %s; %s lists the open transactions", o.start, p,
+			s.Quoted("txn list"))
 	}
 	t := open[i]
 	hanging, err := filterHanging(s, open[i:i+1])
@@ -181,8 +183,9 @@ func (o *abortOptions) abortHanging(a *output.App, s *session.Session) error {
 // be unsafe, because its coordinator writes markers too and may have decided to commit.
 func notHangingError(s *session.Session, t openTxn) error {
 	if listed, err := listTransactions(s, []int64{t.producer}); err == nil && len(listed) > 0 {
+		id := listed.TransactionalIDs()[0]
 		return output.Refusedf("the transaction belongs to transactional ID %s and is not hanging; nothing was "+
-			"changed: 'chronik txn abort %[1]s' aborts it in all partitions", listed.TransactionalIDs()[0])
+			"changed: %s aborts it in all partitions", id, s.Quoted("txn abort", id))
 	}
 	return output.Refusedf("the transaction has just ended; nothing was changed")
 }

@@ -94,9 +94,9 @@ func findTxn(s *session.Session, name string) (*txnRow, error) {
 	if err := s.CheckCoordinatorTopic(metadata.TransactionTopic, "transactions"); err != nil {
 		return nil, err
 	}
-	next := "'chronik txn list' lists all transactional IDs"
+	next := s.Quoted("txn list") + " lists all transactional IDs"
 	if like := usage.ClosestName(name, listed.TransactionalIDs()); like != "" {
-		next = fmt.Sprintf("did you mean %s? 'chronik txn list' lists all transactional IDs", like)
+		next = fmt.Sprintf("did you mean %s? %s", like, next)
 	}
 	return nil, output.Errorf(output.ExitNotFound, "no transactional ID %s at %s; %s", name, s.Address, next)
 }

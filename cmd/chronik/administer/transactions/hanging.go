@@ -1,13 +1,13 @@
 package transactions
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
@@ -32,8 +32,9 @@ func (t openTxn) toRow() *txnRow {
 }
 
 // abortHangingCommand returns the command line that aborts a hanging transaction.
-func abortHangingCommand(p kafkatext.TopicPartition, first int64) string {
-	return fmt.Sprintf("chronik txn abort --topic %s --partition %d --start-offset %d", p.Topic, p.Partition, first)
+func abortHangingCommand(p kafkatext.TopicPartition, first int64) advice.Step {
+	return advice.Command("txn abort").Flag("--topic", p.Topic).Flag("--partition", p.Partition).
+		Flag("--start-offset", first)
 }
 
 // listOpenTxns asks the leaders of the partitions in set, or of all partitions if set is nil, for their open

@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
@@ -68,7 +69,7 @@ type txnTotals struct {
 	Open    int `json:"open"`
 	Hanging int `json:"hanging"`
 
-	nextCommand string // the command that aborts the first hanging transaction
+	nextCommand advice.Step // the command that aborts the first hanging transaction
 }
 
 type listOptions struct {
@@ -144,6 +145,7 @@ func (o *listOptions) run(a *output.App, s *session.Session) error {
 			return err
 		}
 	}
+	sum.nextCommand = sum.nextCommand.In(s.Advice)
 	if err := p.Close(sum); err != nil {
 		return err
 	}
@@ -162,7 +164,7 @@ func (t *txnTotals) add(line *txnRow) {
 		return
 	}
 	t.Hanging++
-	if t.nextCommand == "" {
+	if t.nextCommand.IsZero() {
 		t.nextCommand = abortHangingCommand(line.Partitions[0], *line.First)
 	}
 }
@@ -182,7 +184,8 @@ func (t *txnRow) cells() []string {
 		age = kafkatext.Duration(*t.Age)
 	}
 	if t.State != stateHanging {
-		timeout, coordinator = kafkatext.Duration(t.Timeout), strconv.Itoa(int(t.Coordinator))
+		timeout = kafkatext.Duration(t.Timeout)
+		coordinator = strconv.Itoa(int(t.Coordinator))
 	}
 	where := "-"
 	if len(t.Partitions) > 0 {

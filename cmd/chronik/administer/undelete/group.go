@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -57,7 +58,8 @@ type groupReport struct {
 }
 
 func (o *groupOptions) run(a *output.App, s *session.Session, name string) error {
-	report, action := groupReport{Applied: o.apply}, "undelete group "+name
+	report := groupReport{Applied: o.apply}
+	action := "undelete group " + name
 	err := s.RetryCoordinator(func() error {
 		coordinator := s.Admin.FindGroupCoordinators(s.Ctx, name)[name]
 		if coordinator.Err != nil {
@@ -71,20 +73,17 @@ func (o *groupOptions) run(a *output.App, s *session.Session, name string) error
 		return output.Errorf(output.ExitNotFound, "group %s has no such saved offsets in topic %s; without --topic, "+
 			"the command shows those of all topics", name, o.topic)
 	case errors.Is(err, kerr.GroupIDNotFound) && o.id != 0:
-		return output.Errorf(output.ExitNotFound, "group %s has no saved offsets with the ID %d; 'chronik undelete' "+
-			"lists the IDs", name, o.id)
+		return output.Errorf(output.ExitNotFound, "group %s has no saved offsets with the ID %d; %s "+
+			"lists the IDs", name, o.id, s.Quoted("undelete"))
 	case errors.Is(err, kerr.GroupIDNotFound):
-		return output.Errorf(output.ExitNotFound, "group %s has no saved offsets; 'chronik undelete' lists the groups "+
-			"that have, and the offsets in a deleted topic come back with that topic", name)
+		return output.Errorf(output.ExitNotFound, "group %s has no saved offsets; %s lists the groups "+
+			"that have, and the offsets in a deleted topic come back with that topic", name, s.Quoted("undelete"))
 	case err != nil:
 		return err
 	}
 	if !o.apply {
-		flags := []string{fmt.Sprint("--id=", report.ID)}
-		if o.topic != "" {
-			flags = append(flags, "--topic="+o.topic)
-		}
-		report.Next = kafkatext.CommandLine("chronik undelete group", name, append(flags, "--apply")...)
+		report.Next = s.Advice.Command("undelete group", name).
+			Flag("--id", report.ID).OptionalFlag("--topic", o.topic).Switch("--apply").String()
 	}
 	return output.PrintDocument(a, "undelete-group", report, groupReport.print)
 }
@@ -106,7 +105,7 @@ func (r groupReport) print(w io.Writer) error {
 	if r.Applied {
 		verb = "got back"
 	}
-	fmt.Fprintf(w, "group %s %s %s, saved at %s (%s)\n", r.Group, verb,
+	fmt.Fprintf(w, "group %s %s %s, saved at %s (%s)\n", advice.Escape(r.Group), verb,
 		output.Pluralize(len(r.Offsets)-skipped, "offset"), formatTime(r.Saved), r.Reason)
 	if skipped > 0 {
 		fmt.Fprintf(w, "left out: %s in deleted topics; undelete those topics, then this group again\n",

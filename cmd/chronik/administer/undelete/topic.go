@@ -15,8 +15,8 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -62,6 +62,8 @@ type topicReport struct {
 	Others     int    `json:"others"` // other topics of this name in the trash
 	Applied    bool   `json:"applied"`
 	Next       string `json:"next,omitempty"`
+
+	scope advice.Scope
 }
 
 func (o *topicOptions) run(a *output.App, s *session.Session, name string) error {
@@ -94,7 +96,7 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		}
 		remote.PrintOutlook(a, outlook)
 	}
-	report := topicReport{deletedTopic: t, As: args.Name, Others: others, Applied: o.apply}
+	report := topicReport{deletedTopic: t, As: args.Name, Others: others, Applied: o.apply, scope: s.Advice}
 	if o.apply {
 		if args.Name != name {
 			if err := awaitMarkers(s, t); err != nil {
@@ -105,7 +107,7 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 			return err
 		}
 	} else {
-		report.Next = o.applyCommand(t, others)
+		report.Next = o.applyCommand(t, others).In(s.Advice).String()
 	}
 	report.ReplacedID = result.ReplacedID
 	return output.PrintDocument(a, "undelete-topic", report, topicReport.print)
@@ -124,26 +126,20 @@ func (o *topicOptions) find(s *session.Session, name string) (t deletedTopic, ot
 		}
 	}
 	if len(named) > 0 {
-		return t, 0, output.Errorf(output.ExitNotFound, "no deleted topic %s has the ID %s; 'chronik undelete' "+
-			"lists the IDs", name, o.id)
+		return t, 0, output.Errorf(output.ExitNotFound, "no deleted topic %s has the ID %s; %s "+
+			"lists the IDs", name, o.id, s.Quoted("undelete"))
 	}
-	return t, 0, output.Errorf(output.ExitNotFound, "topic %s is not in the trash; 'chronik undelete' lists what "+
-		"is, and 'chronik topic restore %[1]s' looks for it in the archive; for records that were deleted from it, "+
-		"add --at with a time before the deletion", name)
+	return t, 0, output.Errorf(output.ExitNotFound, "topic %s is not in the trash; %s lists what "+
+		"is, and %s looks for it in the archive; for records that were deleted from it, "+
+		"add --at with a time before the deletion", name, s.Quoted("undelete"), s.Quoted("topic restore", name))
 }
 
-func (o *topicOptions) applyCommand(t deletedTopic, others int) string {
-	var flags []string
+func (o *topicOptions) applyCommand(t deletedTopic, others int) advice.Step {
+	step := advice.Command("undelete topic", t.Topic)
 	if others > 0 {
-		flags = append(flags, "--id="+t.ID)
+		step = step.Flag("--id", t.ID)
 	}
-	if o.as != "" {
-		flags = append(flags, "--as="+o.as)
-	}
-	if o.replace {
-		flags = append(flags, "--replace")
-	}
-	return kafkatext.CommandLine("chronik undelete topic", t.Topic, append(flags, "--apply")...)
+	return step.OptionalFlag("--as", o.as).OptionalFlag("--replace", o.replace).Switch("--apply")
 }
 
 // markerPollInterval is the time between two checks of awaitMarkers.
@@ -157,7 +153,7 @@ func awaitMarkers(s *session.Session, t deletedTopic) error {
 	for t.openTransactions > 0 || t.Bytes == nil {
 		select {
 		case <-ctx.Done():
-			cause := "it has an open transaction, which 'chronik txn list' shows"
+			cause := "it has an open transaction, which " + s.Quoted("txn list") + " shows"
 			if t.openTransactions == 0 {
 				cause = "not all its partitions have a leader that responds, so it may have an open transaction"
 			}
@@ -193,12 +189,12 @@ func (r topicReport) print(w io.Writer) error {
 		text += fmt.Sprintf("the other topic %s (ID %s) %s to the trash\n", r.Topic, r.ReplacedID, moved)
 	}
 	if r.Others > 0 {
-		text += fmt.Sprintf("the trash also has %s of this name, which 'chronik undelete' lists and --id selects\n",
-			output.Pluralize(r.Others, "other topic"))
+		text += fmt.Sprintf("the trash also has %s of this name, which %s lists and --id selects\n",
+			output.Pluralize(r.Others, "other topic"), r.scope.Command("undelete").Quoted())
 	}
 	if r.Leaderless > 0 {
-		text += fmt.Sprintf("%d of its partitions have no leader; after the undelete, 'chronik cluster status' says "+
-			"why\n", r.Leaderless)
+		text += fmt.Sprintf("%d of its partitions have no leader; after the undelete, %s says why\n",
+			r.Leaderless, r.scope.Command("cluster status").Quoted())
 	}
 	if r.Next != "" {
 		text += "next: " + r.Next + "\n"

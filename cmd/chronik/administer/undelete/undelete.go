@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
@@ -63,11 +64,13 @@ type inventory struct {
 	Groups []operation.SavedOffsets `json:"groups"`
 	// Unknown has the errors of the nodes that did not respond. Their groups are missing.
 	Unknown []string `json:"unknown,omitempty"`
+
+	scope advice.Scope
 }
 
 // collect queries all live nodes. It fails only if none responds.
 func collect(s *session.Session, what operation.Listing) (inventory, error) {
-	all := inventory{Topics: []deletedTopic{}, Groups: []operation.SavedOffsets{}}
+	all := inventory{Topics: []deletedTopic{}, Groups: []operation.SavedOffsets{}, scope: s.Advice}
 	brokers, err := s.Admin.ListBrokers(s.Ctx)
 	if err != nil {
 		return all, s.RequestError("list the nodes", err)
@@ -75,7 +78,7 @@ func collect(s *session.Session, what operation.Listing) (inventory, error) {
 	parts, errs := session.OperateOnEach[operation.Deleted](s, "list the trash", brokers.NodeIDs(),
 		operation.ListDeleted, what)
 	if len(parts) == 0 {
-		return all, cmp.Or(append(errs, errors.New("no node is live; run 'chronik cluster status'"))...)
+		return all, cmp.Or(append(errs, errors.New("no node is live; run "+s.Quoted("cluster status")))...)
 	}
 	for _, err := range errs {
 		all.Unknown = append(all.Unknown, err.Error())
@@ -85,7 +88,9 @@ func collect(s *session.Session, what operation.Listing) (inventory, error) {
 		all.Groups = append(all.Groups, part.Groups...)
 		for _, t := range part.Topics {
 			if sum, ok := totals[t.ID]; ok {
-				t.Led, t.Bytes, t.LeftMS = t.Led+sum.Led, t.Bytes+sum.Bytes, min(t.LeftMS, sum.LeftMS)
+				t.Led += sum.Led
+				t.Bytes += sum.Bytes
+				t.LeftMS = min(t.LeftMS, sum.LeftMS)
 				t.OpenTransactions += sum.OpenTransactions
 			}
 			totals[t.ID] = t
@@ -133,15 +138,16 @@ func (all inventory) print(w io.Writer) error {
 	topics := output.Table{To: w, Headers: []string{"TOPIC", "ID", "DELETED", "KEPT FOR", "PARTITIONS", "SIZE"}}
 	groups := output.Table{To: w, Headers: []string{"GROUP", "ID", "SAVED", "KEPT FOR", "PARTITIONS", "BEFORE"}}
 	var errs []error
-	var notes, next []string
+	var notes []string
+	var next []advice.Step
 	for _, t := range all.Topics {
 		if t.Restoring {
 			notes = append(notes, fmt.Sprintf("topic %s is hidden, because its restore of %s is not finished: "+
-				"repeat that command, or discard it with 'chronik topic restore %[1]s --cancel --apply'",
-				t.Topic, formatTime(t.Deleted)))
+				"repeat that command, or discard it with %s", t.Topic, formatTime(t.Deleted),
+				all.scope.Command("topic restore", t.Topic).Switch("--cancel", "--apply").Quoted()))
 			continue
 		}
-		next = []string{kafkatext.CommandLine("chronik undelete topic", t.Topic)}
+		next = []advice.Step{all.scope.Command("undelete topic", t.Topic)}
 		errs = append(errs, topics.Row(t.Topic, t.ID, formatTime(t.Deleted), formatLeft(t.LeftMS),
 			strconv.Itoa(t.Partitions), kafkatext.Size(t.Bytes)))
 	}
@@ -158,7 +164,7 @@ func (all inventory) print(w io.Writer) error {
 		}
 		errs = append(errs, groups.Flush())
 		newest := slices.MaxFunc(all.Groups, func(x, y operation.SavedOffsets) int { return cmp.Compare(x.ID, y.ID) })
-		next = append(next, kafkatext.CommandLine("chronik undelete group", newest.Group))
+		next = append(next, all.scope.Command("undelete group", newest.Group))
 	}
 	if len(next) == 0 {
 		fmt.Fprintln(w, "nothing can be undeleted")

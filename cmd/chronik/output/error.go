@@ -1,0 +1,51 @@
+package output
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"chronik.dev/chronik/internal/advice"
+)
+
+// PrintError prints the error of a command to stderr, with unprintable characters escaped.
+//
+// An error from a cluster may contain any name that a client has chosen. It therefore stays on one line, except that
+// each error of errors.Join gets its own. Other errors keep their line breaks.
+func (a *App) PrintError(err error) {
+	if err.Error() == "" {
+		return
+	}
+	text := EscapeLines(err.Error())
+	if a.online {
+		text = escapeError(err)
+	}
+	fmt.Fprintf(a.WithSuggestions(a.Err), "chronik: %s\n", text)
+}
+
+// EscapeLines applies advice.Escape to each line of a text.
+func EscapeLines(text string) string {
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		lines[i] = advice.Escape(line)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// escapeError escapes the text of an error, except for the line breaks that errors.Join has added.
+func escapeError(err error) string {
+	text := err.Error()
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && errors.Join(joined.Unwrap()...).Error() == text {
+		var lines []string
+		for _, part := range joined.Unwrap() {
+			lines = append(lines, escapeError(part))
+		}
+		return strings.Join(lines, "\n")
+	}
+	if cause := errors.Unwrap(err); cause != nil {
+		if before, after, found := strings.Cut(text, cause.Error()); found {
+			return advice.Escape(before) + escapeError(cause) + advice.Escape(after)
+		}
+	}
+	return advice.Escape(text)
+}
