@@ -54,7 +54,7 @@ func reportError(a *output.App, cmd *cobra.Command, err error) int {
 		return output.ExitClean
 	}
 	code := output.ExitCode(err)
-	a.PrintError(err)
+	a.PrintError(err, cmd.Flags().Lookup("bootstrap") != nil)
 	if code == output.ExitUsage {
 		help := "chronik help"
 		if cmd.HasParent() {
@@ -71,8 +71,10 @@ func newRoot(a *output.App) *cobra.Command {
 		Use:   "chronik",
 		Short: "A durable Kafka-compatible broker, with administration and recovery tools",
 		Long: `chronik is a durable Kafka-compatible broker (chronik serve). The same binary administers chronik
-and Apache Kafka clusters (chronik topic, chronik group, ...), and inspects and repairs a node's
-data directory (chronik doctor, chronik wal, chronik raft).
+and Apache Kafka clusters (chronik topic, chronik group, ...).
+
+If something is wrong, start with 'chronik doctor'. It examines a running cluster or the data directory
+of a stopped node, and names the next step. 'chronik repair' plans and applies repairs.
 
 The help of each command states whether it is read-only or what it changes. For exit codes, run
 'chronik help exit-codes'.`,
@@ -88,14 +90,15 @@ The help of each command states whether it is read-only or what it changes. For 
 	root.SetGlobalNormalizationFunc(usage.CanonicalFlag)
 	usage.WrapHelp(root)
 	root.AddGroup(
+		&cobra.Group{ID: usage.GroupTrouble, Title: "Diagnose and repair:"},
 		&cobra.Group{ID: usage.GroupRun, Title: "Run:"},
 		&cobra.Group{ID: usage.GroupObserve, Title: "Observe:"},
 		&cobra.Group{ID: usage.GroupAdminister, Title: "Administer:"},
-		&cobra.Group{ID: usage.GroupRecover, Title: "Offline recovery:"},
+		&cobra.Group{ID: usage.GroupRecover, Title: "Inspect and recover files:"},
 	)
 	root.AddCommand(serve.Command(a), serve.Probe(a), newVersion(a), newExitCodes(), newPackaging())
 	root.AddCommand(administer.Commands(a, serve.ConfigShow(a))...)
-	root.AddCommand(backup.Command(a))
+	root.AddCommand(backup.Command(a), backup.RestoreCommand())
 	root.AddCommand(offline.Commands(a, doctor.New(a))...)
 	return root
 }

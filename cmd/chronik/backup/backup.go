@@ -19,8 +19,9 @@ import (
 // Command returns `chronik archive`.
 func Command(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "archive",
-		Short: "Inspect and verify the continuous backup of a cluster",
+		Use:     "archive",
+		Aliases: []string{"backup"},
+		Short:   "Inspect and verify the continuous backup of a cluster (also: backup)",
 		Long: `A cluster with chronik.archive.url copies its records, offsets and metadata to an archive: a
 directory, or a prefix in an S3 bucket. A point is a state of the whole cluster that can be restored.
 

@@ -22,6 +22,7 @@ import (
 func newCheckCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
 	var wait time.Duration
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Make a cluster read its archive now, and upload again what is damaged",
@@ -41,7 +42,7 @@ Exit codes with --wait: 0 no damage, 3 the archive is damaged, 14 the check has 
 				return usage.Errorf("--wait %v must not be negative", wait)
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
-				url, err := requestCheck(s)
+				url, err := requestCheck(s, !dryRun)
 				if err != nil {
 					return err
 				}
@@ -49,7 +50,9 @@ Exit codes with --wait: 0 no damage, 3 the archive is damaged, 14 the check has 
 					Name: url, Result: "is being checked", Detail: "damaged partitions will be uploaded again",
 				}
 				var verdict error
-				if wait > 0 {
+				if dryRun {
+					change = session.Change{Name: url, Result: "would be checked"}
+				} else if wait > 0 {
 					ctx := advice.NewContext(cmd.Context(), s.Advice)
 					r, err := awaitCheck(ctx, wait, func() (*archivereport.Report, error) {
 						return pollCheck(ctx, o)
@@ -66,14 +69,15 @@ Exit codes with --wait: 0 no damage, 3 the archive is damaged, 14 the check has 
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	usage.DurationFlag(cmd.Flags(), &wait, "wait", 0, "wait up to `DURATION` for the result of the check")
+	usage.DryRunFlag(cmd, &dryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
-func requestCheck(s *session.Session) (url string, err error) {
+func requestCheck(s *session.Session, apply bool) (url string, err error) {
 	var r operation.CheckArchiveResult
-	err = s.Operate("check the archive", session.AnyNode, operation.CheckArchive, true, struct{}{}, &r)
+	err = s.Operate("check the archive", session.AnyNode, operation.CheckArchive, apply, struct{}{}, &r)
 	return r.URL, err
 }
 
@@ -95,7 +99,7 @@ func pollCheck(ctx context.Context, o *remote.ClientOptions) (*archivereport.Rep
 	if r == nil || !r.IsWriter {
 		return nil, errors.New("the node that writes the archive does not respond")
 	} else if r.FullCheck == archivereport.CheckNotRequested {
-		_, err = requestCheck(s)
+		_, err = requestCheck(s, true)
 	}
 	return r, err
 }

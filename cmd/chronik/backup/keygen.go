@@ -16,6 +16,7 @@ import (
 )
 
 func newKeygenCommand(a *output.App) *cobra.Command {
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "keygen FILE",
 		Short: "Create a key file for an encrypted archive",
@@ -24,6 +25,9 @@ An encrypted archive cannot be restored without its key, so keep a copy outside 
 		Example: `  chronik archive keygen /etc/chronik/archive.key`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
+			if dryRun {
+				return previewKeyFile(a, args[0])
+			}
 			if err := writeKeyFile(args[0]); err != nil {
 				return err
 			}
@@ -32,7 +36,23 @@ An encrypted archive cannot be restored without its key, so keep a copy outside 
 			return err
 		},
 	}
+	usage.DryRunFlag(cmd, &dryRun)
 	return usage.WithEffect(cmd, usage.CreatesOutput)
+}
+
+func previewKeyFile(a *output.App, name string) error {
+	if _, err := os.Lstat(name); err == nil {
+		return keyFileExistsError(name)
+	}
+	if _, err := os.Stat(filepath.Dir(name)); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(a.Out, "would write a new key to %s\n", name)
+	return err
+}
+
+func keyFileExistsError(name string) error {
+	return output.Refusedf("%s exists, and an archive may need its keys; choose another name", name)
 }
 
 func writeKeyFile(name string) error {
@@ -42,7 +62,7 @@ func writeKeyFile(name string) error {
 	}
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return output.Refusedf("%s exists, and an archive may need its keys; choose another name", name)
+		return keyFileExistsError(name)
 	} else if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -110,7 +109,7 @@ func warnIfOverridden(a *output.App, current string) {
 	case err != nil:
 		fmt.Fprintf(a.Err, "warning: %v\n", err)
 	case current != "" && target.Context != current:
-		variable := usage.EnvContext
+		variable := usage.EnvName(usage.EnvContext)
 		if target.Context == "" {
 			variable = target.addressVariable()
 		}
@@ -150,7 +149,7 @@ func newCurrentCommand(a *output.App) *cobra.Command {
 }
 
 func newUseCommand(a *output.App) *cobra.Command {
-	var none bool
+	var none, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "use (NAME | --none)",
 		Short: "Set the current context",
@@ -169,29 +168,37 @@ func newUseCommand(a *output.App) *cobra.Command {
 				return err
 			}
 			f.Current = ""
-			result := "there is no current context"
+			verb := "is"
+			if dryRun {
+				verb = "would be"
+			}
+			result := "there " + verb + " no current context"
 			if !none {
 				s, err := f.lookup(args[0])
 				if err != nil {
 					return err
 				}
 				f.Current = args[0]
-				result = fmt.Sprintf("the current context is %s (%s)", f.Current,
+				result = fmt.Sprintf("the current context %s %s (%s)", verb, f.Current,
 					output.OrDash(cmp.Or(s.bootstrapAddress(), s.Admin)))
 			}
-			if err := f.save(); err != nil {
+			if err := f.save(dryRun); err != nil {
 				return err
 			}
 			fmt.Fprintln(a.Out, result)
-			warnIfOverridden(a, f.Current)
+			if !dryRun {
+				warnIfOverridden(a, f.Current)
+			}
 			return nil
 		},
 	}
+	usage.DryRunFlag(cmd, &dryRun)
 	cmd.Flags().BoolVar(&none, "none", false, "use no context, so that commands connect to 127.0.0.1:9092")
 	return usage.WithEffect(cmd, changesFile)
 }
 
 func newDeleteCommand(a *output.App) *cobra.Command {
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete contexts",
@@ -210,24 +217,29 @@ func newDeleteCommand(a *output.App) *cobra.Command {
 				if _, err := f.lookup(name); err != nil {
 					return err
 				}
+				if dryRun {
+					report += "context " + name + " would be deleted\n"
+					continue
+				}
 				delete(f.Contexts, name)
 				report += "context " + name + " deleted"
 				if f.Current == name {
 					f.Current = ""
 					report += "; there is no current context"
 				}
-				if os.Getenv(usage.EnvContext) == name {
-					report += "; unset " + usage.EnvContext + ", which still names it"
+				if usage.Getenv(usage.EnvContext) == name {
+					report += "; unset " + usage.EnvName(usage.EnvContext) + ", which still names it"
 				}
 				report += "\n"
 			}
-			if err := f.save(); err != nil {
+			if err := f.save(dryRun); err != nil {
 				return err
 			}
 			_, err = io.WriteString(a.Out, report)
 			return err
 		},
 	}
+	usage.DryRunFlag(cmd, &dryRun)
 	return usage.WithEffect(cmd, changesFile)
 }
 

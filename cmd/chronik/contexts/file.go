@@ -95,11 +95,14 @@ func describeYAMLError(err error) string {
 		"bootstrap, command-config, admin, admin-ca and admin-token-file", line)
 }
 
-// save replaces the file atomically. Only its owner can read it.
-func (f *file) save() error {
+// save replaces the file atomically. Only its owner can read it. A dry run writes nothing.
+func (f *file) save(dryRun bool) error {
 	if f.path == "" {
 		return fmt.Errorf("there is no configuration directory for the contexts file; set HOME or %s",
 			usage.EnvContextsFile)
+	}
+	if dryRun {
+		return nil
 	}
 	var text bytes.Buffer
 	encoder := yaml.NewEncoder(&text)

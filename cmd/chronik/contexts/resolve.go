@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -51,7 +52,7 @@ func AddFlag(cmd *cobra.Command, name *string) {
 // therefore behaves the same for every user, and the credentials of a context never go to another cluster by accident.
 func Resolve(name string, flags Settings) (Target, error) {
 	return resolve(name, flags, Settings{
-		Bootstrap: os.Getenv(usage.EnvBootstrap), CommandConfig: os.Getenv(usage.EnvCommandConfig),
+		Bootstrap: usage.Getenv(usage.EnvBootstrap), CommandConfig: usage.Getenv(usage.EnvCommandConfig),
 	})
 }
 
@@ -59,7 +60,7 @@ func Resolve(name string, flags Settings) (Target, error) {
 // bootstrap address does.
 func ResolveWithAdmin(name string, flags Settings) (Target, error) {
 	return resolve(name, flags, Settings{
-		Bootstrap: os.Getenv(usage.EnvBootstrap), CommandConfig: os.Getenv(usage.EnvCommandConfig),
+		Bootstrap: usage.Getenv(usage.EnvBootstrap), CommandConfig: usage.Getenv(usage.EnvCommandConfig),
 		Admin: os.Getenv(usage.EnvAdminListen), AdminCA: os.Getenv(usage.EnvAdminCA),
 		AdminTokenFile: os.Getenv(usage.EnvAdminToken),
 	})
@@ -72,10 +73,13 @@ func resolve(name string, flags, env Settings) (Target, error) {
 		if flags.addressVariable() != "" {
 			return Target{Settings: given}, nil
 		}
-		name = os.Getenv(usage.EnvContext)
+		if err := usage.CheckEnvSpellings(); err != nil {
+			return Target{}, err
+		}
+		name = usage.Getenv(usage.EnvContext)
 		if variable := given.addressVariable(); variable != "" && name != "" {
 			return Target{}, usage.Errorf("both %s and %s select a cluster; unset one of them, or pass --context or "+
-				"--bootstrap", usage.EnvContext, variable)
+				"--bootstrap", usage.EnvName(usage.EnvContext), variable)
 		} else if variable != "" {
 			return Target{Settings: given}, nil
 		}
@@ -129,7 +133,8 @@ func (t Target) Label() string {
 // must belong to one cluster.
 func override(base, higher Settings) Settings {
 	if higher.Bootstrap != "" || higher.Admin != "" {
-		base.Bootstrap, base.Admin = higher.Bootstrap, higher.Admin
+		base.Bootstrap = higher.Bootstrap
+		base.Admin = higher.Admin
 	}
 	base.CommandConfig = cmp.Or(higher.CommandConfig, base.CommandConfig)
 	base.AdminCA = cmp.Or(higher.AdminCA, base.AdminCA)
@@ -142,19 +147,20 @@ func override(base, higher Settings) Settings {
 func (s Settings) addressVariable() string {
 	switch {
 	case s.Bootstrap != "":
-		return usage.EnvBootstrap
+		return usage.EnvName(usage.EnvBootstrap)
 	case s.Admin != "":
 		return usage.EnvAdminListen
 	case s.bootstrapAddress() != "":
-		return usage.EnvCommandConfig
+		return usage.EnvName(usage.EnvCommandConfig)
 	}
 	return ""
 }
 
 // bootstrapAddress returns Bootstrap or, if that is empty, bootstrap.servers of the properties file. If that file is
-// unusable, it returns "", and the command reports the error when it loads its credentials.
+// unusable, it returns "", and the command reports the error when it loads its credentials. A pipe is left
+// for the command to read.
 func (s Settings) bootstrapAddress() string {
-	if s.Bootstrap != "" || s.CommandConfig == "" {
+	if s.Bootstrap != "" || !dial.IsRegularFile(s.CommandConfig) {
 		return s.Bootstrap
 	}
 	client, err := readClientProperties(s.CommandConfig)

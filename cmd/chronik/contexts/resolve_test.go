@@ -104,7 +104,7 @@ func TestDefaultPath(t *testing.T) {
 		t.Fatalf("%+v, %v", f, err)
 	}
 	f.Current, f.Contexts["a"] = "a", Settings{Bootstrap: "a:1"}
-	if err := f.save(); err != nil {
+	if err := f.save(false); err != nil {
 		t.Fatal(err)
 	}
 	if target, err := Resolve("", Settings{}); err != nil || target.Label() != "context a (a:1)" {

@@ -31,7 +31,7 @@ func (s *Settings) byFlag() map[string]*string {
 
 func newSetCommand(a *output.App) *cobra.Command {
 	var given Settings
-	var use bool
+	var use, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Create a context, or change its settings",
@@ -45,7 +45,7 @@ read a file that holds a secret.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeFirstName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return setContext(a, cmd, args[0], given, use)
+			return setContext(a, cmd, args[0], given, use, dryRun)
 		},
 	}
 	f := cmd.Flags()
@@ -56,10 +56,11 @@ read a file that holds a secret.`,
 	f.StringVar(&given.AdminCA, "admin-ca", "", "`FILE` with the CA certificate of the admin endpoint")
 	f.StringVar(&given.AdminTokenFile, "admin-token-file", "", "`FILE` with the token for the admin endpoint")
 	f.BoolVar(&use, "use", false, "also make it the current context")
+	usage.DryRunFlag(cmd, &dryRun)
 	return usage.WithEffect(cmd, changesFile)
 }
 
-func setContext(a *output.App, cmd *cobra.Command, name string, given Settings, use bool) error {
+func setContext(a *output.App, cmd *cobra.Command, name string, given Settings, use, dryRun bool) error {
 	if !validName.MatchString(name) {
 		return usage.Errorf("%q is not a valid context name; begin with a letter or a digit, and use only letters, "+
 			"digits, dots, underscores and dashes", name)
@@ -85,16 +86,22 @@ func setContext(a *output.App, cmd *cobra.Command, name string, given Settings, 
 	if use {
 		f.Current = name
 	}
-	if err := f.save(); err != nil {
+	if err := f.save(dryRun); err != nil {
 		return err
 	}
 	result := "created"
 	if exists {
 		result = "updated"
 	}
+	if dryRun {
+		result = "would be " + result
+	}
 	fmt.Fprintf(a.Out, "context %s %s (%s)\n", name, result, address)
 	for _, warning := range s.fileWarnings() {
 		fmt.Fprintf(a.Err, "warning: %s\n", warning)
+	}
+	if dryRun {
+		return nil
 	}
 	if use {
 		warnIfOverridden(a, name)

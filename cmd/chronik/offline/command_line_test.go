@@ -21,7 +21,7 @@ func (noCluster) AddFlags(*cobra.Command) {}
 func newTestRoot() *cobra.Command {
 	root := &cobra.Command{Use: "chronik", SilenceErrors: true, SilenceUsage: true}
 	root.SetGlobalNormalizationFunc(usage.CanonicalFlag)
-	root.AddGroup(&cobra.Group{ID: usage.GroupRecover})
+	root.AddGroup(&cobra.Group{ID: usage.GroupRecover}, &cobra.Group{ID: usage.GroupTrouble})
 	root.AddCommand(Commands(&output.App{Out: io.Discard, Err: io.Discard}, noCluster{})...)
 	return root
 }

@@ -84,7 +84,7 @@ func newDoctor(a *output.App, cluster ClusterDoctor) *cobra.Command {
   chronik doctor --bootstrap db1.example.org:9092
   chronik doctor node1/data node2/data --since 1h
   chronik doctor ./chronik-data --bundle report.zip`,
-		GroupID: usage.GroupRecover,
+		GroupID: usage.GroupTrouble,
 		Args:    o.checkArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if o.config != "" {

@@ -10,14 +10,14 @@ import (
 
 // PrintError prints the error of a command to stderr, with unprintable characters escaped.
 //
-// An error from a cluster may contain any name that a client has chosen. It therefore stays on one line, except that
-// each error of errors.Join gets its own. Other errors keep their line breaks.
-func (a *App) PrintError(err error) {
+// If the command is online, its error may contain any name that a client has chosen. It therefore stays on
+// one line, except that each error of errors.Join gets its own. Other errors keep their line breaks.
+func (a *App) PrintError(err error, online bool) {
 	if err.Error() == "" {
 		return
 	}
 	text := EscapeLines(err.Error())
-	if a.online {
+	if online {
 		text = escapeError(err)
 	}
 	fmt.Fprintf(a.WithSuggestions(a.Err), "chronik: %s\n", text)

@@ -33,7 +33,6 @@ type App struct {
 
 	// Advice holds the connection flags for suggested commands. It is empty until the command connects.
 	Advice advice.Scope
-	online bool // the command talks to a cluster; see PrintError
 }
 
 // Values of the -o flag.

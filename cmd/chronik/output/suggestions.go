@@ -13,7 +13,7 @@ import (
 func SetScope(ctx context.Context, scope advice.Scope) context.Context {
 	if a, ok := ctx.Value(appKey{}).(*App); ok {
 		a.Advice = scope
-		a.online = true
+
 	}
 	return advice.NewContext(ctx, scope)
 }

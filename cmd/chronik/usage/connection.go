@@ -2,7 +2,6 @@ package usage
 
 import (
 	"cmp"
-	"os"
 
 	"github.com/spf13/cobra"
 )
@@ -16,4 +15,4 @@ func CommandConfigFlag(cmd *cobra.Command, p *string) {
 
 // CommandConfig returns the path of the client properties file, or "" if there is none. The flag takes precedence over
 // the environment.
-func CommandConfig(flag string) string { return cmp.Or(flag, os.Getenv(EnvCommandConfig)) }
+func CommandConfig(flag string) string { return cmp.Or(flag, Getenv(EnvCommandConfig)) }

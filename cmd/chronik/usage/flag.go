@@ -28,6 +28,24 @@ func FormatFlag(a *output.App, cmd *cobra.Command) {
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// DryRunFlag adds --dry-run to a command that changes something. The flag is a usage error together with a flag that
+// asks for a change. A command that changes nothing without --apply need not read it.
+func DryRunFlag(cmd *cobra.Command, dryRun *bool) {
+	cmd.Flags().BoolVar(dryRun, "dry-run", false, "make the checks and print what would be done, but change nothing")
+	check := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		for _, name := range []string{"apply", "plan-out"} {
+			if f := cmd.Flags().Lookup(name); *dryRun && f != nil && f.Value.String() != f.DefValue {
+				return Errorf("--dry-run writes nothing, and --%s does; omit one of them", name)
+			}
+		}
+		if check != nil {
+			return check(cmd, args)
+		}
+		return nil
+	}
+}
+
 // CheckOneOf returns a usage error if a flag's value is not one of the valid values. The error suggests the closest
 // one.
 func CheckOneOf(flag, value string, valid ...string) error {

@@ -59,6 +59,7 @@ func subcommandNames(cmd *cobra.Command) []string {
 
 // Sections of `chronik help`.
 const (
+	GroupTrouble    = "trouble"
 	GroupRun        = "run"
 	GroupObserve    = "observe"
 	GroupAdminister = "administer"

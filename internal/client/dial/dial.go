@@ -28,7 +28,6 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/certs"
 	"chronik.dev/chronik/internal/exit"
-	"chronik.dev/chronik/internal/vfs"
 )
 
 const (
@@ -84,7 +83,7 @@ func readProperties(file string, prompt func(string) (string, error)) (*Dialer, 
 	if file == "" {
 		return d, nil
 	}
-	text, err := vfs.ReadFile(vfs.OS, file, maxFileBytes)
+	text, err := ReadSecret(file, maxFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the client properties file: %w", err)
 	}

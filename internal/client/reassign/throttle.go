@@ -173,3 +173,16 @@ func removeThrottles(s *session.Session, st *State, chosen func(topic string, va
 	}
 	return slices.Sorted(maps.Keys(changes)), alterTopics(s, s.Client, changes)
 }
+
+// ThrottledTopics returns the sorted names of the topics whose throttles Unthrottle would remove.
+func ThrottledTopics(s *session.Session) ([]string, error) {
+	st, err := ReadState(s)
+	if err != nil {
+		return nil, err
+	}
+	throttled, err := throttledTopics(s, st.Topics.Names())
+	if err != nil {
+		return nil, s.RequestError("read the throttles", err)
+	}
+	return slices.Sorted(maps.Keys(throttled)), nil
+}

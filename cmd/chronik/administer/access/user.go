@@ -149,7 +149,7 @@ func completeUsers(o *remote.ClientOptions) remote.CompletionFunc {
 
 type userRemoveOptions struct {
 	remote.ClientOptions
-	yes bool
+	yes, dryRun bool
 }
 
 func newUserRemoveCommand(a *output.App) *cobra.Command {
@@ -168,6 +168,7 @@ The command asks you to type each user's name; without a terminal, pass --yes.`,
 		ValidArgsFunction: completeUsers(&o.ClientOptions),
 	}
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
@@ -179,6 +180,13 @@ func (o *userRemoveOptions) run(a *output.App, s *session.Session, names []strin
 	users, err := describeUsers(s, names...)
 	if err != nil {
 		return err
+	}
+	if o.dryRun {
+		var all []session.Change
+		for _, u := range users {
+			all = append(all, session.Change{Name: u.Name, Result: "would be removed", Detail: u.mechanisms()})
+		}
+		return remote.ReportChanges(a, s, "user-remove", "change", "user", all)
 	}
 	var deletions []kadm.DeleteSCRAM
 	for _, u := range users {

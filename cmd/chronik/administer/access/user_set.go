@@ -15,9 +15,9 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/textfile"
-	"chronik.dev/chronik/internal/vfs"
 )
 
 type userSetOptions struct {
@@ -25,6 +25,7 @@ type userSetOptions struct {
 	file       string
 	mechanisms []string
 	iterations int32
+	dryRun     bool
 }
 
 const maxPasswordBytes = 64 << 10 // limit on the size of a password file
@@ -48,6 +49,7 @@ Use 'chronik acl allow NAME ...' to grant the user access.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.file, "password-file", "", "read the password from `FILE`")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	f.StringSliceVar(&o.mechanisms, "mechanism", []string{"SCRAM-SHA-256", "SCRAM-SHA-512"},
 		"`NAMES` of the SCRAM mechanisms to create credentials for; credentials for other mechanisms are deleted")
 	f.Int32Var(&o.iterations, "iterations", sasl.MinIterations,
@@ -70,6 +72,9 @@ func (o *userSetOptions) run(a *output.App, cmd *cobra.Command, name string) err
 			return err
 		}
 		set[i] = kadm.UpsertSCRAM{User: name, Mechanism: scramMechanisms[strings.ToUpper(m)], Iterations: o.iterations}
+	}
+	if o.dryRun {
+		return o.preview(a, cmd, name)
 	}
 	password, err := o.readPassword(a, name)
 	if err != nil {
@@ -117,12 +122,38 @@ func (o *userSetOptions) run(a *output.App, cmd *cobra.Command, name string) err
 	return nil
 }
 
+// preview says whether the user would be created or its credentials replaced. It checks a password file, but neither
+// prompts for a password nor reads one from stdin.
+func (o *userSetOptions) preview(a *output.App, cmd *cobra.Command, name string) error {
+	if o.file != "" {
+		if _, err := o.readPassword(a, name); err != nil {
+			return err
+		}
+	}
+	s, err := o.Connect(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	change := session.Change{
+		Name: name, Result: "would get new SCRAM credentials",
+		Detail: strings.ToUpper(strings.Join(o.mechanisms, ", ")),
+	}
+	_, err = describeUsers(s, name)
+	if output.ExitCode(err) == output.ExitNotFound {
+		change.Result = "would be created"
+	} else if err != nil {
+		return err
+	}
+	return remote.ReportChanges(a, s, "user-set", "change", "user", []session.Change{change})
+}
+
 // readPassword reads the password from --password-file, a terminal prompt or stdin.
 func (o *userSetOptions) readPassword(a *output.App, name string) (password string, err error) {
 	var text []byte
 	switch {
 	case o.file != "":
-		text, err = vfs.ReadFile(vfs.OS, o.file, maxPasswordBytes)
+		text, err = dial.ReadSecret(o.file, maxPasswordBytes)
 	case output.IsTerminal(a.In):
 		return promptNewPassword(name)
 	default:

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"strings"
+	"sync"
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/certs"
@@ -11,7 +12,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/textfile"
-	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/tui/live"
 )
 
@@ -19,13 +19,15 @@ import (
 type Access struct {
 	CA, TokenFile, CommandConfig string
 
-	tls *tls.Config // loaded only once, because loading may prompt for a password
+	tls   *tls.Config // loaded only once, because loading may prompt for a password
+	token func() (string, error)
 }
 
 // Resolve returns the TLS configuration and the token for the endpoints. It also strips the scheme from each
 // element of addresses, leaving HOST:PORT.
 func (o *Access) Resolve(addresses []string) (access live.AccessConfig, err error) {
-	ca, token := o.CA, o.TokenFile
+	ca := o.CA
+	token := o.TokenFile
 	for i, address := range addresses {
 		host, secure := strings.CutPrefix(address, "https://")
 		host, plain := strings.CutPrefix(host, "http://")
@@ -48,10 +50,18 @@ func (o *Access) Resolve(addresses []string) (access live.AccessConfig, err erro
 			return access, fmt.Errorf("--admin-ca: %w", err)
 		}
 	}
-	if token != "" {
-		access.Token = func() (string, error) { return readToken(token) }
-		_, err = access.Token()
+	if token == "" {
+		return access, nil
 	}
+	if o.token == nil {
+		// A file is read for each request, so that the token can be replaced. A pipe can be read only once.
+		o.token = func() (string, error) { return readToken(token) }
+		if !dial.IsRegularFile(token) {
+			o.token = sync.OnceValues(o.token)
+		}
+	}
+	access.Token = o.token
+	_, err = o.token()
 	return access, err
 }
 
@@ -59,7 +69,7 @@ const maxTokenBytes = 64 << 10 // limit on the size of the token file
 
 // readToken reads a token file, which must contain a single word.
 func readToken(file string) (string, error) {
-	text, err := vfs.ReadFile(vfs.OS, file, maxTokenBytes)
+	text, err := dial.ReadSecret(file, maxTokenBytes)
 	if err == nil {
 		text, err = textfile.DecodeAll(text)
 	}

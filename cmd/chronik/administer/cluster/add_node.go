@@ -69,6 +69,7 @@ Changes nothing in the cluster, and overwrites no file in DIR.`,
 	// This fails only if the flag does not exist.
 	_ = cmd.MarkFlagRequired("dir")
 	_ = cmd.MarkFlagDirname("dir")
+	usage.DryRunFlag(cmd, &o.DryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return cmd

@@ -77,7 +77,7 @@ func exportOffsets(a *output.App, s *session.Session, groups []string, listed bo
 	p := a.NewPrinter(exportKind, &output.Tabular[exportedOffset, exportTotals]{
 		Headers: []string{"group", "topic", "partition", "offset"},
 		Row: func(k exportedOffset) []string {
-			return []string{k.Group, k.Topic, fmt.Sprint(k.Partition), fmt.Sprint(k.Offset)}
+			return []string{quoteGroup(k.Group), k.Topic, fmt.Sprint(k.Partition), fmt.Sprint(k.Offset)}
 		},
 		End: func(sum exportTotals, w io.Writer) error {
 			_, err := fmt.Fprintf(w, "%s, %s\n", output.Pluralize(sum.Groups, "group"),
@@ -153,12 +153,13 @@ line must be complete, and a partition may appear only once per group.`,
 		},
 	}
 	cmd.Flags().BoolVar(&o.apply, "apply", false, "commit the offsets instead of only showing the plan")
+	usage.DryRunFlag(cmd, new(bool))
 	cmd.Flags().StringVarP(&o.group, "group", "g", "", "`GROUP` to use for a table that has no group column")
 	// This fails only if the flag does not exist.
 	_ = cmd.RegisterFlagCompletionFunc("group", remote.CompleteGroups(&o.ClientOptions))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
-	return usage.WithEffect(cmd, usage.ChangesCluster)
+	return usage.WithEffect(cmd, usage.ChangesClusterOnApply)
 }
 
 // planImport compares an export with the groups' committed offsets and the partitions' offset ranges.
@@ -181,7 +182,8 @@ func planImport(s *session.Session, exported []exportedOffset) ([]*offsetChange,
 		if g.OffsetsUnknown {
 			return nil, nil, errors.New(g.OffsetsUnknownReason())
 		}
-		groups[k.Group], committed[k.Group] = g, map[kafkatext.TopicPartition]*int64{}
+		groups[k.Group] = g
+		committed[k.Group] = map[kafkatext.TopicPartition]*int64{}
 		for _, p := range g.Partitions {
 			committed[k.Group][kafkatext.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.Committed
 		}
@@ -210,7 +212,8 @@ func planImport(s *session.Session, exported []exportedOffset) ([]*offsetChange,
 		if b.Err != nil {
 			return nil, nil, b.Err
 		}
-		m.Start, m.End = b.Start, b.End
+		m.Start = b.Start
+		m.End = b.End
 		if !ok {
 			m.Error = "the partition does not exist"
 		}

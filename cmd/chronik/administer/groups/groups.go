@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
@@ -163,7 +164,7 @@ func checkAllGroupsListed(s *session.Session) error {
 func newDeleteCommand(a *output.App) *cobra.Command {
 	o := &struct {
 		remote.ClientOptions
-		yes bool
+		yes, dryRun bool
 	}{}
 	cmd := &cobra.Command{
 		Use:   "delete GROUP...",
@@ -189,14 +190,19 @@ pass --yes.`,
 				infos = append(infos, info)
 			}
 			for _, g := range infos {
-				if err := a.ConfirmAsWorded(o.yes, fmt.Sprintf("deleting group %s discards its %s", g.Group,
-					describeOffsets(g))+undoClause, g.Group); err != nil {
+				consequence := fmt.Sprintf("deleting group %s discards its %s", g.Group, describeOffsets(g))
+				if err := a.ConfirmAsWorded(o.yes || o.dryRun, consequence+undoClause, g.Group); err != nil {
 					return err
 				}
 			}
-			ctx, cancel := s.FreshContext()
-			defer cancel()
-			deleted, err := s.Admin.DeleteGroups(ctx, args...)
+			var deleted kadm.DeleteGroupResponses
+			var err error
+			result := "would be deleted"
+			if !o.dryRun {
+				s.RenewTimeout()
+				deleted, err = s.Admin.DeleteGroups(s.Ctx, args...)
+				result = "deleted"
+			}
 			if err != nil {
 				return s.RequestError("delete "+strings.Join(args, ", "), err,
 					session.Needs(acl.Group, acl.Delete, args...)...)
@@ -205,7 +211,7 @@ pass --yes.`,
 			for i, name := range args {
 				r := deleted[name]
 				all = append(all, session.Change{
-					Name: name, Result: "deleted", Detail: describeOffsets(infos[i]),
+					Name: name, Result: result, Detail: describeOffsets(infos[i]),
 					Err: session.BrokerError(r.Err, r.ErrMessage),
 				})
 			}
@@ -215,6 +221,7 @@ pass --yes.`,
 		ValidArgsFunction: remote.CompleteGroups(&o.ClientOptions),
 	}
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)

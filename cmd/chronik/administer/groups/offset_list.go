@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/textfile"
 )
@@ -116,7 +117,28 @@ func (l *offsetList) parse(text []byte) error {
 var offsetColumns = []string{"group", "topic", "partition", "offset"}
 
 // tableTotals matches the summary line of `group export -o table`.
-var tableTotals = regexp.MustCompile(`^\d+ groups?, \d+ offsets?$`)
+var tableTotals = regexp.MustCompile(`(?m)^\d+ groups?, \d+ offsets?$`)
+
+// quoteGroup returns a group's name for `group export -o table`. A name that would not be read back as one unchanged
+// column is quoted as a Go string.
+func quoteGroup(name string) string {
+	if strings.ContainsAny(name, ` "=`) || advice.Escape(name) != name {
+		return strconv.Quote(name)
+	}
+	return name
+}
+
+// cutQuotedGroup returns the name that quoteGroup has quoted at the start of a row, or "" if there is none, and the
+// remainder of the row.
+func cutQuotedGroup(row string) (name, rest string) {
+	row = strings.TrimSpace(row)
+	quoted, err := strconv.QuotedPrefix(row)
+	if err != nil || quoted[0] != '"' {
+		return "", row
+	}
+	name, _ = strconv.Unquote(quoted) // QuotedPrefix has checked it
+	return name, row[len(quoted):]
+}
 
 // parseTable parses columns that are separated by spaces, as -o table writes them, or by commas, semicolons or tabs.
 func (l *offsetList) parseTable(text string) error {
@@ -129,10 +151,19 @@ func (l *offsetList) parseTable(text string) error {
 	if l.group != "" {
 		columns = columns[1:]
 	}
+	// A long table of `group export` has tabs, and its quotes are not those of CSV.
+	mayBeQuoted := separator < 0 || (first[separator] == '\t' && tableTotals.MatchString(text))
 	head := true
 	for n, line := range strings.Split(text, "\n") {
 		// Spreadsheets may start a CSV file with a "sep=" line.
 		if strings.Trim(line, ";,\t ") == "" || tableTotals.MatchString(line) || strings.HasPrefix(line, "sep=") {
+			continue
+		}
+		where := fmt.Sprintf("line %d", n+1)
+		if name, rest := cutQuotedGroup(line); name != "" && mayBeQuoted && !head && columns[0] == "group" {
+			if err := l.parseRow(where, name, columns[1:], strings.Fields(rest)); err != nil {
+				return err
+			}
 			continue
 		}
 		cells := strings.Fields(line)
@@ -154,7 +185,7 @@ func (l *offsetList) parseTable(text string) error {
 				continue
 			}
 		}
-		if err := l.parseRow(fmt.Sprintf("line %d", n+1), columns, cells); err != nil {
+		if err := l.parseRow(where, l.group, columns, cells); err != nil {
 			return err
 		}
 	}
@@ -185,7 +216,8 @@ func parseHeader(cells []string) []string {
 	return named
 }
 
-func (l *offsetList) parseRow(where string, columns, cells []string) error {
+// parseRow adds the offset of one row. group applies if the row has no group column.
+func (l *offsetList) parseRow(where, group string, columns, cells []string) error {
 	if len(cells) != len(columns) {
 		hint := ""
 		if len(cells) == len(columns)-1 && columns[0] == "group" {
@@ -195,8 +227,8 @@ func (l *offsetList) parseRow(where string, columns, cells []string) error {
 			strings.Join(columns, ", "), hint)
 	}
 	var i offsetItem
-	if l.group != "" {
-		i.Group = &l.group
+	if group != "" {
+		i.Group = &group
 	}
 	for n, text := range cells {
 		text = strings.TrimSpace(text)

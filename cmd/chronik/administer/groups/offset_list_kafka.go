@@ -41,7 +41,7 @@ func (l *offsetList) parseDescribeOutput(text string) error {
 		if cells[len(columns)-1] == "-" {
 			continue
 		}
-		if err := l.parseRow(where, columns, cells[:len(columns)]); err != nil {
+		if err := l.parseRow(where, l.group, columns, cells[:len(columns)]); err != nil {
 			return err
 		}
 	}

@@ -35,6 +35,13 @@ func TestOffsetList(t *testing.T) {
 			"", " group  topic  partition  offset \n g      t      0          40 \n g      t      1          7 \n1 " +
 				"group, 2 offsets\n", both,
 		},
+		"table with quoted names": {
+			"", " group  topic  partition  offset \n " + quoteGroup("a \"b") + "  t  0  40 \n", `[a "b t-0 40]`,
+		},
+		"long table with quoted names": {
+			"", "group\ttopic\tpartition\toffset\n" + quoteGroup("a\tb") + "\tt\t0\t40\n1 group, 1 offset\n",
+			"[a\tb t-0 40]",
+		},
 		"csv of a spreadsheet": {"", "Topic;Partition;Offset;Group\r\nt;0;40;g\r\nt;1;7;g\r\n;;;\r\n", both},
 		"csv of Kafka":         {"", "g,t,0,40\n\"g\",t,1,7\n", both},
 		"csv of one group":     {"g", "t,0,40\nt,1,7\n", both},

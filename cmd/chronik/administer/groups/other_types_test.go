@@ -1,9 +1,6 @@
 package groups
 
 import (
-	"encoding/binary"
-	"io"
-	"net"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,12 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/test/fakekafka"
 )
 
 // TestOtherGroupTypes runs the commands against a broker that has, as Apache Kafka can, groups of types that chronik
 // does not implement.
 func TestOtherGroupTypes(t *testing.T) {
-	address := startBrokerWithOtherGroupTypes(t)
+	address := fakekafka.Start(t, mockResponse)
 	for _, c := range []struct {
 		args string
 		code int
@@ -46,60 +44,6 @@ func TestOtherGroupTypes(t *testing.T) {
 		}
 		if code != c.code || !regexp.MustCompile(c.want).MatchString(out.String()) {
 			t.Errorf("group %s: exit %d, want %d and a match of %s:\n%s", c.args, code, c.code, c.want, &out)
-		}
-	}
-}
-
-// startBrokerWithOtherGroupTypes starts a mock broker and returns its address.
-func startBrokerWithOtherGroupTypes(t *testing.T) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = listener.Close() })
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go serveMock(conn, int32(listener.Addr().(*net.TCPAddr).Port))
-		}
-	}()
-	return listener.Addr().String()
-}
-
-func serveMock(conn net.Conn, port int32) {
-	defer conn.Close()
-	be := binary.BigEndian
-	for {
-		var size [4]byte
-		if _, err := io.ReadFull(conn, size[:]); err != nil {
-			return
-		}
-		frame := make([]byte, be.Uint32(size[:]))
-		if _, err := io.ReadFull(conn, frame); err != nil {
-			return
-		}
-		request := kmsg.RequestForKey(int16(be.Uint16(frame)))
-		request.SetVersion(int16(be.Uint16(frame[2:])))
-		body := frame[10+be.Uint16(frame[8:]):] // after the client ID
-		reply := append(make([]byte, 4), frame[4:8]...)
-		if request.IsFlexible() {
-			body = body[1:] // the header's tagged fields
-			if request.Key() != kmsg.ApiVersions.Int16() {
-				reply = append(reply, 0)
-			}
-		}
-		if request.ReadFrom(body) != nil {
-			return
-		}
-		response := mockResponse(request, port)
-		response.SetVersion(request.GetVersion())
-		reply = response.AppendTo(reply)
-		be.PutUint32(reply, uint32(len(reply)-4))
-		if _, err := conn.Write(reply); err != nil {
-			return
 		}
 	}
 }

@@ -86,6 +86,7 @@ or the end of the partition.`,
 	f.StringVar(&o.to, "to", "", "`POSITION` to reset the offsets to")
 	f.Int64Var(&o.by, "by", 0, "shift the offsets by `N` records, backwards if negative")
 	f.BoolVar(&o.apply, "apply", false, "commit the offsets instead of only showing the plan")
+	usage.DryRunFlag(cmd, new(bool))
 	f.BoolVar(&o.create, "create", false, "create the group if it does not exist")
 	cmd.MarkFlagsOneRequired("to", "by")
 	cmd.MarkFlagsMutuallyExclusive("to", "by")
@@ -97,7 +98,7 @@ or the end of the partition.`,
 		cobra.ShellCompDirectiveNoFileComp))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
-	return usage.WithEffect(cmd, usage.ChangesCluster)
+	return usage.WithEffect(cmd, usage.ChangesClusterOnApply)
 }
 
 func (o *resetOptions) run(a *output.App, cmd *cobra.Command, group string) error {

@@ -41,6 +41,7 @@ const PeerListener = "chronik.peer.listener"
 
 // initOptions holds the flags of `cluster init-config`.
 type initOptions struct {
+	dryRun   bool
 	dir      string
 	nodes    int
 	basePort int
@@ -133,8 +134,11 @@ Changes no existing file: if one of the files exists, the command fails before i
 			if err != nil {
 				return err
 			}
-			if err := plan.write(); err != nil {
+			if err := plan.write(o.dryRun); err != nil {
 				return err
+			}
+			if o.dryRun {
+				return output.PrintDocument(a, "cluster-config", plan, (*plannedCluster).writePreview)
 			}
 			return output.PrintDocument(a, "cluster-config", plan, (*plannedCluster).writeText)
 		},
@@ -152,6 +156,7 @@ Changes no existing file: if one of the files exists, the command fails before i
 	// This fails only if the flag does not exist.
 	_ = cmd.MarkFlagRequired("dir")
 	_ = cmd.MarkFlagDirname("dir")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	usage.FormatFlag(a, cmd)
 	return cmd
 }
@@ -325,8 +330,9 @@ func (p *properties) String() string { return p.text.String() }
 // escapeProperty escapes a value for java.util.Properties.
 var escapeProperty = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`, "\f", `\f`)
 
-// write creates all planned files. If one fails, it removes those that it has created.
-func (c *plannedCluster) write() (err error) {
+// write creates all planned files. If one fails, it removes those that it has created. A dry run only checks that
+// none of the files exists.
+func (c *plannedCluster) write(dryRun bool) (err error) {
 	checkAbsent := func(path, command string) error {
 		_, err := os.Lstat(path)
 		if err == nil {
@@ -350,6 +356,9 @@ func (c *plannedCluster) write() (err error) {
 			return err
 		}
 	}
+	if dryRun {
+		return nil
+	}
 	var created []string
 	defer func() {
 		if err != nil {
@@ -369,6 +378,16 @@ func (c *plannedCluster) write() (err error) {
 		created = append(created, file.path)
 		_, err = f.Write(file.text)
 		if err := cmp.Or(err, f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writePreview lists the files that write would create.
+func (c *plannedCluster) writePreview(w io.Writer) error {
+	for _, f := range c.files {
+		if _, err := fmt.Fprintln(w, "would write", f.path); err != nil {
 			return err
 		}
 	}

@@ -27,6 +27,7 @@ type Options struct {
 	Dir, Host, Rack string
 	ID              int32   // a negative ID selects the next one
 	DownNodes       []int32 // members that are not running, whose IDs are in use
+	DryRun          bool    // Write creates no files
 
 	prepared     []preparedNode // the nodes that have a configuration in Dir and are not running
 	missingCert  string         // path of a listener certificate that the operator must provide
@@ -37,6 +38,8 @@ type Options struct {
 type Added struct {
 	Node plannedNode `json:"node"`
 	Next []string    `json:"next"` // the remaining steps, each a sentence or a command
+
+	unwritten *plannedCluster // set by a dry run
 }
 
 // Setting is a key with its value.
@@ -68,7 +71,10 @@ func (o *Options) Write(nodes []RunningNode) (*Added, error) {
 	if err != nil {
 		return nil, err
 	}
-	return added, plan.write()
+	if o.DryRun {
+		added.unwritten = plan
+	}
+	return added, plan.write(o.DryRun)
 }
 
 // resolveIDAndHost chooses the node ID if none was given, and returns the host of the new node.
@@ -159,7 +165,7 @@ func (o *Options) plan(nodes []RunningNode) (*plannedCluster, *Added, error) {
 		plan.planServiceFile(&n, file.String())
 	}
 	plan.Nodes, plan.files = []plannedNode{n}, append(plan.files, plannedFile{n.Config, []byte(file.String()), 0o644})
-	return plan, &Added{n, o.nextSteps(&n, nodes, advertisedPeer)}, nil
+	return plan, &Added{Node: n, Next: o.nextSteps(&n, nodes, advertisedPeer)}, nil
 }
 
 // planAddresses chooses the addresses of the new node n on host. It returns them as alternating keys and values, and
@@ -326,6 +332,9 @@ func missingReplicationSettings(c *config.Config) (missing []string) {
 
 // WriteText writes the result and the remaining steps for a human reader.
 func (n *Added) WriteText(w io.Writer) error {
+	if n.unwritten != nil {
+		return n.unwritten.writePreview(w)
+	}
 	fmt.Fprintf(w, "Wrote the configuration of node %d to %s. The node joins the cluster automatically at startup.\n",
 		n.Node.ID, n.Node.Config)
 	for _, step := range n.Next {

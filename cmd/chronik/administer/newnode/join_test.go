@@ -38,7 +38,7 @@ func TestAddNode(t *testing.T) {
 	dirWithCA := t.TempDir()
 	bootstrapped, err := (&initOptions{dir: dirWithCA, nodes: 1, basePort: 9092, tls: true}).plan()
 	if err == nil {
-		err = bootstrapped.write()
+		err = bootstrapped.write(false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ chronik.peers=db7:9094,db8:9094`},
 			plan, _, err := c.o.plan(c.nodes)
 			var text string
 			if err == nil {
-				if err := plan.write(); err != nil {
+				if err := plan.write(false); err != nil {
 					t.Fatal(err)
 				}
 				written, err := os.ReadFile(plan.Nodes[0].Config)

@@ -31,6 +31,7 @@ type consumeOptions struct {
 	count                                 int64
 	idle                                  time.Duration
 	untilEnd                              bool // also set by --until
+	dryRun                                bool
 
 	// validate derives these from the flags.
 	end    session.Position
@@ -50,7 +51,8 @@ func ConsumeCommand(a *output.App) *cobra.Command {
 		Long: `Print the records of a topic, starting at the beginning or at --from. The command waits for new
 records until --count, --until, --until-end, --timeout or Ctrl-C stops it. With --group it joins
 that consumer group, starts at the group's committed offsets, and commits the offset of each record after
-printing it. Without --group it commits nothing.
+printing it. Without --group it commits nothing, and with --dry-run it starts at the group's offsets
+without joining or committing.
 
 --from and --until are ` + remote.PositionHelp + `.
 A time stands for the first record at or after that time. --until stops each partition before that
@@ -85,6 +87,7 @@ On a terminal, unprintable characters of a record are escaped. A pipe or a file 
 		"`POSITION` to start at; with --group, applies only to partitions without a committed offset")
 	f.StringVar(&o.until, "until", "", "stop before `POSITION`")
 	o.filterOptions.addFlags(cmd)
+	usage.DryRunFlag(cmd, &o.dryRun)
 	f.Int32SliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, as `N,N`")
 	f.StringVarP(&o.group, "group", "g", "", "consume as a member of `GROUP` and commit offsets")
 	f.Int64VarP(&o.count, "count", "n", 0, "stop after `N` records; 0 means no limit")
@@ -232,8 +235,19 @@ func (o *consumeOptions) resolveStart(
 				p, b.Offset, b.Start, b.End)
 		}
 	}
-	if o.group != "" {
-		return all, o.applyCommittedOffsets(s, topic, all)
+	if o.group == "" {
+		return all, nil
+	}
+	if err := o.applyCommittedOffsets(s, topic, all); err != nil {
+		return nil, err
+	}
+	if o.dryRun {
+		// From here on, the command reads as it does without a group, where an offset must be in range.
+		o.group = ""
+		for p, b := range all {
+			b.Offset = min(max(b.Offset, b.Start), b.End)
+			all[p] = b
+		}
 	}
 	return all, nil
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,6 +29,7 @@ type produceOptions struct {
 	partition                               int32
 	headers                                 []string
 	ignorePartitions, keepGoing, autoCreate bool
+	dryRun                                  bool
 	maxBatch                                int32 // bytes
 }
 
@@ -80,6 +82,7 @@ with length prefixes.`,
 	f.StringVar(&o.acks, "acks", "all", "acknowledgements to wait for: all (the ISR), 1 (the leader) or 0 (none)")
 	f.StringVarP(&o.compression, "compression", "z", "none", "compression `CODEC`: none, gzip, snappy, lz4 or zstd")
 	f.BoolVar(&o.keepGoing, "keep-going", false, "continue after lines that fail")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	f.BoolVar(&o.autoCreate, "create", false,
 		"let the broker create the topic if it does not exist (requires auto.create.topics.enable)")
 	// This fails only if the flag does not exist.
@@ -95,7 +98,8 @@ with length prefixes.`,
 }
 
 func (o *produceOptions) run(a *output.App, cmd *cobra.Command, topic string, values []string) error {
-	o.separator, o.null = unescape(o.separator), unescape(o.null)
+	o.separator = unescape(o.separator)
+	o.null = unescape(o.null)
 	if err := o.validate(values); err != nil {
 		return err
 	}
@@ -139,7 +143,7 @@ func (o *produceOptions) run(a *output.App, cmd *cobra.Command, topic string, va
 	}
 	p := &producer{
 		o: o, session: s, headers: headers, partitionCount: int32(partitionCount),
-		sum: produceSummary{Topic: topic, Acks: o.acks, Partitions: []partitionSummary{}},
+		sum: produceSummary{Topic: topic, Acks: o.acks, DryRun: o.dryRun, Partitions: []partitionSummary{}},
 	}
 	p.run(ctx, stop, input)
 	p.diagnoseTimeout(outages.currentOutage())
@@ -189,7 +193,10 @@ func (o *produceOptions) producerOpts(topic string) ([]kgo.Opt, error) {
 		kgo.RecordPartitioner(explicitPartitioner{kgo.StickyKeyPartitioner(nil)}),
 		// RecordDeliveryTimeout is not set, because it counts from the record's own timestamp. producer.watchProgress
 		// limits the wait instead.
-		kgo.UnknownTopicRetries(1),
+		kgo.UnknownTopicRetries(unknownTopicRetries),
+		// By default, the client waits up to 5 s before it looks for a new leader or repeats a request.
+		kgo.MetadataMinAge(retryInterval),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }),
 		kgo.ProducerBatchMaxBytesFn(func(string) int32 { return o.maxBatch }),
 	}
 	switch o.acks {
@@ -207,6 +214,13 @@ func (o *produceOptions) producerOpts(topic string) ([]kgo.Opt, error) {
 	}
 	return opts, nil
 }
+
+const (
+	// retryInterval is the pause between two attempts while a partition has no leader or a topic is being created.
+	retryInterval = 250 * time.Millisecond
+	// unknownTopicRetries gives the leader of a new topic about five seconds to learn of it.
+	unknownTopicRetries = 20
+)
 
 // Limits on the size of a batch, in bytes.
 const (

@@ -25,6 +25,8 @@ type produceSummary struct {
 	NotSentMore  bool               `json:"not_sent_more"` // NotSent is a lower bound: the input had not ended
 	FirstFailure *produceFailure    `json:"first_failure,omitempty"`
 	Partitions   []partitionSummary `json:"partitions"`
+	DryRun       bool               `json:"dry_run,omitempty"`    // nothing was sent
+	WouldSend    int64              `json:"would_send,omitempty"` // with DryRun: the valid records
 }
 
 type produceFailure struct {
@@ -46,6 +48,9 @@ func (p *produceSummary) writeText(w io.Writer) error {
 		verb = "sent, not acknowledged"
 	}
 	line := fmt.Sprintf("%s: %s %s", p.Topic, output.Pluralize(p.Acknowledged, "record"), verb)
+	if p.DryRun {
+		line = fmt.Sprintf("%s: %s would be sent", p.Topic, output.Pluralize(p.WouldSend, "record"))
+	}
 	for i, part := range p.Partitions {
 		if i == 8 {
 			line += ", and " + output.Pluralize(len(p.Partitions)-i, "more partition")

@@ -23,6 +23,8 @@ type producer struct {
 	session        *session.Session
 	headers        []kgo.RecordHeader
 	partitionCount int32 // number of partitions of the topic; 0 if unknown
+	createErr      error // why --create has failed
+	createTried    bool
 
 	// mu guards the fields below, which the client's callbacks and watchProgress share with the sending goroutine.
 	mu        sync.Mutex
@@ -66,12 +68,14 @@ func (p *producer) run(reading context.Context, release func(), in recordSource)
 			}
 		case <-drained:
 			p.mu.Lock()
-			p.sum.NotSentMore, more = true, false
+			p.sum.NotSentMore = true
 			p.mu.Unlock()
+			more = false
 		case <-aborted:
 			p.mu.Lock()
-			p.stopped, aborted = true, nil
+			p.stopped = true
 			p.mu.Unlock()
+			aborted = nil
 			drained = time.After(drainTimeout)
 		case <-reading.Done():
 			p.recordFailure(0, context.Canceled, 0)
@@ -149,6 +153,21 @@ func (p *producer) sendLine(ctx context.Context, l inputLine) (stopped bool) {
 		}, 1)
 		return !p.o.keepGoing
 	}
+	if p.o.dryRun {
+		p.mu.Lock()
+		p.sum.WouldSend++
+		p.mu.Unlock()
+		return false
+	}
+	// The topic is created with the first valid record, so that empty or invalid input creates nothing.
+	if p.o.autoCreate && !p.createTried {
+		p.createTried = true
+		p.createErr = createTopic(p.session, p.sum.Topic)
+	}
+	if p.createErr != nil {
+		p.recordFailure(l.line, p.createErr, 1)
+		return !p.o.keepGoing
+	}
 	p.mu.Lock()
 	p.sent++
 	p.mu.Unlock()
@@ -175,7 +194,8 @@ func (p *producer) recordResponse(ctx context.Context, line int64, r *kgo.Record
 			p.parts[r.Partition] = part
 		}
 		part.Records++
-		part.First, part.Last = min(part.First, r.Offset), max(part.Last, r.Offset)
+		part.First = min(part.First, r.Offset)
+		part.Last = max(part.Last, r.Offset)
 	}
 	p.mu.Unlock()
 	if err != nil {
@@ -207,7 +227,8 @@ func (p *producer) diagnoseTimeout(down string) {
 	}
 	if why := p.session.DiagnoseTopic(p.sum.Topic, down, true); why != nil {
 		p.mu.Lock()
-		first.err, first.Error = why, why.Error()
+		first.err = why
+		first.Error = why.Error()
 		p.mu.Unlock()
 	}
 }
@@ -231,7 +252,9 @@ func (p *producer) watchProgress(ctx context.Context, abort context.CancelFunc) 
 			waiting, answered := p.sent > p.completed, p.completed
 			p.mu.Unlock()
 			if !waiting || answered != last {
-				last, lastProgress, checkedOffline = answered, now, false
+				last = answered
+				lastProgress = now
+				checkedOffline = false
 				continue
 			}
 			if !checkedOffline && now.Sub(lastProgress) > stallCheckDelay {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
@@ -53,17 +54,67 @@ func CancelReassignments(a *output.App, s *session.Session, set kadm.TopicsSet) 
 	return err
 }
 
+// PreviewCancel prints the reassignments that CancelReassignments would cancel.
+func PreviewCancel(a *output.App, s *session.Session, set kadm.TopicsSet) error {
+	moves, err := reassign.ListOngoing(s)
+	if err != nil {
+		return err
+	}
+	var ongoing kadm.TopicsSet
+	for _, m := range moves {
+		ongoing.Add(m.Topic, m.Partition)
+	}
+	if set == nil {
+		set = ongoing
+	}
+	var all []session.Change
+	for _, t := range set.Sorted() {
+		for _, number := range t.Partitions {
+			c := session.Change{
+				Name: fmt.Sprintf("%s-%d", t.Topic, number), Result: "would be canceled",
+				Phrase: "would no longer be reassigned",
+			}
+			if !ongoing.Lookup(t.Topic, number) {
+				c.Err = kerr.NoReassignmentInProgress
+			}
+			all = append(all, c)
+		}
+	}
+	if len(all) == 0 && a.Format == output.FormatTable {
+		_, err := fmt.Fprintln(a.Out, "no reassignment is in progress")
+		return err
+	}
+	return ReportChanges(a, s, cancelKind, "cancel the reassignment of", "partition", all)
+}
+
+// PreviewUnthrottle prints the topics whose throttles Unthrottle would remove.
+func PreviewUnthrottle(a *output.App, s *session.Session) error {
+	topics, err := reassign.ThrottledTopics(s)
+	if err != nil {
+		return err
+	}
+	var all []session.Change
+	for _, topic := range topics {
+		all = append(all, session.Change{Name: topic, Result: "would be unthrottled"})
+	}
+	return reportUnthrottled(a, s, all)
+}
+
 // Unthrottle removes the throttles of all topics, and prints the result.
 func Unthrottle(a *output.App, s *session.Session) error {
 	result, err := reassign.Unthrottle(s)
 	if err != nil {
 		return err
 	}
-	if len(result.Changes) == 0 && a.Format == output.FormatTable {
+	return reportUnthrottled(a, s, result.Changes)
+}
+
+func reportUnthrottled(a *output.App, s *session.Session, all []session.Change) error {
+	if len(all) == 0 && a.Format == output.FormatTable {
 		_, err := fmt.Fprintln(a.Out, "no topic is throttled")
 		return err
 	}
-	return ReportChanges(a, s, cancelKind, "remove the throttle of", "topic", result.Changes)
+	return ReportChanges(a, s, cancelKind, "remove the throttle of", "topic", all)
 }
 
 func printNotes(a *output.App, result reassign.Result) {

@@ -64,6 +64,10 @@ func (o *ClientOptions) loadDialer() (address string, err error) {
 		if o.dialer, err = dial.Load(o.target.CommandConfig, prompt); err != nil {
 			return "", err
 		}
+		// Resolve does not read a pipe, so it has missed an address in one.
+		if o.context == "" && o.flags.CommandConfig != "" && o.dialer.Bootstrap() != "" {
+			o.target = contexts.Target{Settings: o.flags}
+		}
 	}
 	return cmp.Or(o.target.Bootstrap, o.dialer.Bootstrap(), session.DefaultBootstrap), nil
 }

@@ -19,7 +19,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
@@ -41,7 +40,7 @@ func PartitionCommand(a *output.App) *cobra.Command {
 
 func newElectCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
-	var unclean, yes bool
+	var unclean, yes, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "elect [TOPIC-PARTITION...]",
 		Short: "Run a preferred or an unclean leader election",
@@ -74,7 +73,10 @@ An unclean election shows what will be lost and asks for confirmation; without a
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
 				if unclean {
-					return electUnclean(a, s, set, yes, s.Advice.Command("partition elect", args).Switch("--unclean"))
+					return electUnclean(a, s, set, yes, dryRun, args)
+				}
+				if dryRun {
+					return previewElections(a, s, set)
 				}
 				results, err := s.Admin.ElectLeaders(s.Ctx, kadm.ElectPreferredReplica, set)
 				if err != nil {
@@ -87,12 +89,46 @@ An unclean election shows what will be lost and asks for confirmation; without a
 	o.AddFlags(cmd)
 	cmd.Flags().BoolVar(&unclean, "unclean", false, "elect an out-of-sync replica; acknowledged records may be lost")
 	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
+	usage.DryRunFlag(cmd, &dryRun)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
 }
 
+// previewElections prints what a preferred leader election would do to the given partitions, or to all if set is nil.
+func previewElections(a *output.App, s *session.Session, set kadm.TopicsSet) error {
+	meta, err := s.Admin.Metadata(s.Ctx)
+	if err != nil {
+		return s.RequestError("read the cluster's metadata", err)
+	}
+	named := set != nil
+	if !named {
+		set = meta.Topics.TopicsSet()
+	}
+	var all []session.Change
+	for _, t := range set.Sorted() {
+		for _, number := range t.Partitions {
+			c := session.Change{Name: kafkatext.TopicPartition{Topic: t.Topic, Partition: number}.String()}
+			switch d := meta.Topics[t.Topic].Partitions[number]; {
+			case len(d.Replicas) == 0:
+				c.Err = kerr.UnknownTopicOrPartition
+			case d.Leader == d.Replicas[0] && !named:
+				continue
+			case d.Leader == d.Replicas[0]:
+				c.Result = "needs no election"
+			case !slices.Contains(d.ISR, d.Replicas[0]) || !slices.Contains(meta.Brokers.NodeIDs(), d.Replicas[0]):
+				c.Err = kerr.PreferredLeaderNotAvailable
+			default:
+				c.Result = fmt.Sprintf("would be led by node %d", d.Replicas[0])
+				c.Detail = "the leader is " + kafkatext.Leader(d.Leader)
+			}
+			all = append(all, c)
+		}
+	}
+	return printElections(a, s, all)
+}
+
 // electUnclean shows what each partition would lose, asks for confirmation, and runs the unclean election.
-func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes bool, command advice.Step) error {
+func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes, dryRun bool, args []string) error {
 	meta, err := s.Admin.Metadata(s.Ctx)
 	if err != nil {
 		return s.RequestError("read the cluster's metadata", err)
@@ -151,9 +187,18 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes boo
 	}
 	names := slices.Sorted(maps.Keys(set))
 	remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, names...))
+	if dryRun {
+		a.Warn(strings.Join(losses, "; "))
+		var all []session.Change
+		for _, name := range args {
+			all = append(all, session.Change{Name: name, Result: "would have an unclean election"})
+		}
+		return printElections(a, s, all)
+	}
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
 		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
-			return errors.Join(err, fmt.Errorf("next: %s", command.Switch("--yes")))
+			next := s.Advice.Command("partition elect", args).Switch("--unclean", "--yes")
+			return errors.Join(err, fmt.Errorf("next: %s", next))
 		}
 		return err
 	}
@@ -213,6 +258,10 @@ func reportElections(
 			all = append(all, c)
 		}
 	}
+	return printElections(a, s, all)
+}
+
+func printElections(a *output.App, s *session.Session, all []session.Change) error {
 	if len(all) == 0 && a.Format == output.FormatTable {
 		_, err := fmt.Fprintln(a.Out, "no partition needs an election")
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -172,6 +173,7 @@ type reassignApplyOptions struct {
 	remote.ClientOptions
 	throttle reassign.Rate
 	rollback string
+	dryRun   bool
 }
 
 func newReassignApplyCommand(a *output.App) *cobra.Command {
@@ -206,6 +208,7 @@ when the reassignment is over; on Apache Kafka, run 'chronik partition reassign 
 	remote.ThrottleFlag(cmd.Flags(), &o.throttle)
 	cmd.Flags().StringVar(&o.rollback, "rollback", "",
 		"write the rollback plan to `FILE`, which must not exist (default: next to the plan)")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
@@ -215,6 +218,12 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 	st, err := reassign.ReadState(s)
 	if err != nil {
 		return err
+	}
+	if o.dryRun {
+		if err := checkPlan(s, st, plan); err != nil {
+			return err
+		}
+		return remote.PreviewPlan(a, s, plan)
 	}
 	rollback := reassign.Rollback(s, st, plan)
 	rollbackFile := o.rollback
@@ -233,6 +242,27 @@ func (o *reassignApplyOptions) run(a *output.App, s *session.Session, planFile s
 		remote.Notef(a, "to roll back: %s", s.Advice.Command("partition reassign apply", rollbackFile))
 	}
 	return err
+}
+
+// checkPlan makes the controller's checks for a dry run, because the request has no option to only validate a plan.
+func checkPlan(s *session.Session, st *reassign.State, plan reassign.Plan) error {
+	nodes := append(st.Brokers.NodeIDs(), s.Inspector().DownNodes(&st.Metadata)...)
+	for _, p := range plan.Partitions {
+		action := fmt.Sprintf("reassign partition %s-%d", p.Topic, p.Partition)
+		if _, ok := st.Topics[p.Topic].Partitions[p.Partition]; !ok {
+			return s.RequestError(action, kerr.UnknownTopicOrPartition)
+		}
+		for i, node := range p.Replicas {
+			if slices.Contains(p.Replicas[:i], node) {
+				return fmt.Errorf("cannot %s: node %d is listed twice", action, node)
+			}
+			if !slices.Contains(nodes, node) {
+				return fmt.Errorf("cannot %s: there is no node %d; %s lists the nodes", action, node,
+					s.Quoted("cluster status"))
+			}
+		}
+	}
+	return nil
 }
 
 func newReassignStatusCommand(a *output.App) *cobra.Command {
@@ -318,7 +348,7 @@ func addKnown(x, y *int64) *int64 {
 
 func newReassignCancelCommand(a *output.App) *cobra.Command {
 	o := &remote.ClientOptions{}
-	var throttleOnly bool
+	var throttleOnly, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "cancel [TOPIC-PARTITION...]",
 		Short: "Cancel reassignments that are in progress",
@@ -338,6 +368,12 @@ A topic's throttle is removed with its last reassignment, unless such replicas a
 				return usage.Errorf("--throttle-only removes all throttles, and takes no partitions")
 			}
 			return o.WithSession(func(s *session.Session, _ []string) error {
+				if dryRun && throttleOnly {
+					return remote.PreviewUnthrottle(a, s)
+				}
+				if dryRun {
+					return remote.PreviewCancel(a, s, set)
+				}
 				if throttleOnly {
 					return remote.Unthrottle(a, s)
 				}
@@ -347,6 +383,7 @@ A topic's throttle is removed with its last reassignment, unless such replicas a
 	}
 	cmd.Flags().BoolVar(&throttleOnly, "throttle-only", false,
 		"remove the replication throttles of all topics, and let the reassignments continue")
+	usage.DryRunFlag(cmd, &dryRun)
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)

@@ -81,6 +81,7 @@ cluster.`,
 	f.IntVar(&o.AcceptLoss, "accept-loss", 0, "restore a partial point, where `N` partitions may lack records")
 	f.BoolVar(&o.cancel, "cancel", false, "discard the unfinished restore to this name")
 	f.BoolVar(&o.apply, "apply", false, "restore the topic")
+	usage.DryRunFlag(cmd, new(bool))
 	cmd.MarkFlagsMutuallyExclusive("as", "replace")
 	for _, flag := range []string{"at", "replace", "groups", "from", "accept-loss"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", flag)

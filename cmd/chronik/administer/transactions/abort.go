@@ -25,6 +25,7 @@ type abortOptions struct {
 	partition int32
 	start     int64
 	yes       bool
+	dryRun    bool
 }
 
 func newAbortCommand(a *output.App) *cobra.Command {
@@ -66,6 +67,7 @@ The command shows what it will abort and asks for confirmation; without a termin
 	f.Int32Var(&o.partition, "partition", 0, "partition `N` of the hanging transaction")
 	f.Int64Var(&o.start, "start-offset", 0, "first `OFFSET` of the hanging transaction in that partition")
 	f.BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
+	usage.DryRunFlag(cmd, &o.dryRun)
 	cmd.MarkFlagsRequiredTogether("topic", "partition", "start-offset")
 	// This fails only if the flag does not exist.
 	_ = cmd.RegisterFlagCompletionFunc("topic", remote.CompleteTopics(&o.ClientOptions))
@@ -87,17 +89,20 @@ func (o *abortOptions) abortByID(a *output.App, s *session.Session, name string)
 			name, t.State, s.Quoted("txn describe", name))
 	}
 	where := output.Pluralize(len(t.Partitions), "partition")
-	if err := a.Confirm(o.yes,
+	if err := a.Confirm(o.yes || o.dryRun,
 		fmt.Sprintf("aborting the transaction of %s discards its records in %s and fences its producer", name, where),
 		name); err != nil {
 		return err
 	}
-	ctx, cancel := s.FreshContext()
-	defer cancel()
+	change := session.Change{Name: name, Result: "would be aborted", Detail: where + ", producer would be fenced"}
+	if !o.dryRun {
+		s.RenewTimeout()
+		change.Result = "aborted"
+		change.Detail = where + ", producer fenced"
+		change.Err = fenceProducer(s, s.Ctx, t)
+	}
 	return remote.ReportChanges(a, s, "txn-abort", "abort the transaction of", "transactional ID",
-		[]session.Change{
-			{Name: name, Result: "aborted", Detail: where + ", producer fenced", Err: fenceProducer(s, ctx, t)},
-		})
+		[]session.Change{change})
 }
 
 // fenceProducer sends InitProducerId for the transactional ID, which bumps the producer epoch and aborts the open
@@ -155,28 +160,34 @@ func (o *abortOptions) abortHanging(a *output.App, s *session.Session) error {
 	if len(hanging) == 0 {
 		return notHangingError(s, t)
 	}
-	if err := a.Confirm(o.yes,
+	if err := a.Confirm(o.yes || o.dryRun,
 		fmt.Sprintf("aborting the transaction of producer %d discards its records in %s at and after offset %d",
 			t.producer, p, t.firstOffset), p.String()); err != nil {
 		return err
 	}
+	change := session.Change{
+		Name: p.String(), Result: "would abort the hanging transaction",
+		Detail: fmt.Sprintf("producer %d, from offset %d", t.producer, t.firstOffset),
+	}
+	if !o.dryRun {
+		change.Result = "has no longer the transaction"
+		change.Phrase = "has aborted the hanging transaction"
+		change.Err = writeAbortMarker(s, t)
+	}
+	return remote.ReportChanges(a, s, "txn-abort", "abort the transaction in", "partition", []session.Change{change})
+}
+
+func writeAbortMarker(s *session.Session, t openTxn) error {
 	ctx, cancel := s.FreshContext()
 	defer cancel()
 	answers, err := s.Admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
 		ProducerID: t.producer, ProducerEpoch: t.epoch, CoordinatorEpoch: max(0, t.coordinatorEpoch),
-		Topics: kadm.TopicsSet{p.Topic: {p.Partition: {}}},
+		Topics: kadm.TopicsSet{t.Topic: {t.Partition: {}}},
 	})
 	for _, answer := range answers.SortedPartitions() {
 		err = session.FirstError(err, answer.Err)
 	}
-	return remote.ReportChanges(a, s, "txn-abort", "abort the transaction in", "partition",
-		[]session.Change{
-			{
-				Name: p.String(), Result: "has no longer the transaction",
-				Phrase: "has aborted the hanging transaction", Detail: fmt.Sprintf("producer %d, from offset %d",
-					t.producer, t.firstOffset), Err: err,
-			},
-		})
+	return err
 }
 
 // notHangingError returns the error for a transaction that turned out not to be hanging. Writing a marker for it would

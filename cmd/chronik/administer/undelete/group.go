@@ -45,6 +45,7 @@ A group keeps its last eight sets of saved offsets.`,
 		"`ID` of the saved offsets, as 'chronik undelete' lists it (default: the newest)")
 	cmd.Flags().StringVar(&o.topic, "topic", "", "bring back only the offsets in `TOPIC`")
 	cmd.Flags().BoolVar(&o.apply, "apply", false, "commit the saved offsets")
+	usage.DryRunFlag(cmd, new(bool))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesClusterOnApply)

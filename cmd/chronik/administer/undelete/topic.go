@@ -48,6 +48,7 @@ and its groups must have no members. It is rejected if the trash cannot keep tha
 	f.BoolVar(&o.replace, "replace", false, "move the topic that has the name now to the trash")
 	f.StringVar(&o.id, "id", "", "topic `ID`, if several deleted topics had the name (default: the last deleted)")
 	f.BoolVar(&o.apply, "apply", false, "undelete the topic")
+	usage.DryRunFlag(cmd, new(bool))
 	cmd.MarkFlagsMutuallyExclusive("as", "replace")
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
