@@ -49,7 +49,24 @@ func (b bindingSource) Poll(ctx context.Context, req live.PollRequest) *live.Sna
 		cluster.Diagnostics = bindDiagnostics(cluster.Diagnostics, scope)
 		s.Cluster = &cluster
 	}
+	if s.Groups != nil {
+		groups := *s.Groups
+		groups.Items = slices.Clone(groups.Items)
+		for i := range groups.Items {
+			bindCause(&groups.Items[i], scope)
+		}
+		s.Groups = &groups
+	}
 	return &s
+}
+
+// bindCause replaces the cause of a group's lag by a copy whose next step has the flags of scope.
+func bindCause(g *admin.GroupRow, scope advice.Scope) {
+	if g.Cause != nil {
+		cause := *g.Cause
+		cause.Next = scope.Complete(cause.Next)
+		g.Cause = &cause
+	}
 }
 
 func bindDiagnostics(all []admin.Diagnostic, scope advice.Scope) []admin.Diagnostic {

@@ -95,7 +95,8 @@ func (c *hostileCluster) checkText(command, out string) {
 		if strings.HasPrefix(strings.TrimSpace(line), "forged") || advice.Escape(line) != line {
 			c.t.Errorf("%s prints %q", command, line)
 		}
-		if strings.Contains(line, "marker; chronik txn list --bootstrap") {
+		// A node's error message is advice to Scope.Complete, also where it repeats a setting that the operator typed.
+		if strings.Contains(line, "marker; chronik txn list --bootstrap") && !strings.Contains(line, "INVALID_CONFIG") {
 			c.t.Errorf("%s has added a flag to a name: %q", command, line)
 		}
 	}

@@ -65,24 +65,6 @@ func acceptDirFlag(cmd *cobra.Command) {
 	}
 }
 
-// dryRunFlag adds --dry-run to a command that writes. The flag is a usage error together with a flag that asks for a
-// change.
-func dryRunFlag(cmd *cobra.Command, dryRun *bool) {
-	cmd.Flags().BoolVar(dryRun, "dry-run", false, "make the checks and print what would be done, but write nothing")
-	check := cmd.PreRunE
-	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
-		for _, name := range []string{"apply", "plan-out"} {
-			if f := cmd.Flags().Lookup(name); *dryRun && f != nil && f.Value.String() != f.DefValue {
-				return usage.Errorf("--dry-run writes nothing, and --%s does; omit one of them", name)
-			}
-		}
-		if check != nil {
-			return check(cmd, args)
-		}
-		return nil
-	}
-}
-
 // visitFlags calls visit for each value of the flags that were set, except for the named flags.
 func visitFlags(cmd *cobra.Command, except []string, visit func(f *pflag.Flag, value string)) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {

@@ -41,7 +41,7 @@ type planOptions struct {
 func planCommand(a *output.App, cmd *cobra.Command, plan func(*repair.Draft) error) *cobra.Command {
 	c := &planOptions{}
 	c.addRepairsFlag(cmd)
-	dryRunFlag(cmd, &c.dryRun)
+	usage.DryRunFlag(cmd, &c.dryRun)
 	cmd.Flags().BoolVar(&c.apply, "apply", false, "apply the plan; without this flag it is only printed")
 	cmd.Flags().StringVar(&c.planOut, "plan-out", "", "also write the plan to a new `FILE`, for 'chronik repair apply'")
 	c.addLossFlag(cmd)

@@ -52,7 +52,7 @@ func (o *outFile) addFlags(cmd *cobra.Command, what string) {
 	o.cmd = cmd
 	cmd.Flags().StringVar(&o.name, "out", "", "write "+what+" to a new `FILE`")
 	_ = cmd.MarkFlagRequired("out") // fails only for a flag that does not exist
-	dryRunFlag(cmd, &o.dryRun)
+	usage.DryRunFlag(cmd, &o.dryRun)
 }
 
 // fileSystem returns where to write the file. A dry run writes it to memory, and fails too if the file exists.

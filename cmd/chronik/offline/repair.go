@@ -122,7 +122,7 @@ changed since the plan was created, 9 out of disk space.`,
 	}
 	c.addRepairsFlag(forKafkaToo(cmd))
 	c.addLossFlag(cmd)
-	dryRunFlag(cmd, &c.dryRun)
+	usage.DryRunFlag(cmd, &c.dryRun)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesDir)
 }
@@ -197,7 +197,7 @@ such repair.`,
 	}
 	c.addRepairsFlag(forKafkaToo(cmd))
 	usage.FormatFlag(a, cmd)
-	dryRunFlag(cmd, &c.dryRun)
+	usage.DryRunFlag(cmd, &c.dryRun)
 	cmd.ValidArgsFunction = c.completeIDs
 	return usage.WithEffect(cmd, usage.ChangesDir)
 }

@@ -119,7 +119,7 @@ Exit codes:
 	usage.DurationFlag(f, &o.timeout, "timeout", 2*time.Minute,
 		"with --to: fail after this long without an acknowledgement")
 	usage.CommandConfigFlag(cmd, &o.config)
-	dryRunFlag(cmd, &o.dryRun)
+	usage.DryRunFlag(cmd, &o.dryRun)
 	_ = cmd.MarkFlagDirname("to-dir")
 	cmd.MarkFlagsOneRequired("to-dir", "to")
 	cmd.MarkFlagsMutuallyExclusive("to-dir", "to")

@@ -32,9 +32,13 @@ func NameCluster(ctx context.Context, name string) {
 	}
 }
 
-// inCluster escapes a consequence, and prefixes it with the name from NameCluster.
-func (a *App) inCluster(consequence string) string {
-	consequence = advice.Escape(consequence)
+// inCluster escapes and joins the lines of a consequence, and prefixes them with the name from NameCluster.
+func (a *App) inCluster(lines ...string) string {
+	var escaped []string
+	for _, line := range lines {
+		escaped = append(escaped, advice.Escape(line))
+	}
+	consequence := strings.Join(escaped, "\n")
 	if a.cluster == "" {
 		return consequence
 	}
@@ -43,12 +47,12 @@ func (a *App) inCluster(consequence string) string {
 
 // ConfirmOrWarn is for a change that is usually harmless, and that scripts make without --yes. On a terminal it asks
 // whether to continue. Without one, or if yes is set, it prints the consequence as a warning and returns nil.
-func (a *App) ConfirmOrWarn(yes bool, consequence string) error {
+func (a *App) ConfirmOrWarn(yes bool, consequence ...string) error {
 	if yes || !IsTerminal(a.In) || !IsTerminal(a.Err) {
-		a.Warn(consequence)
+		a.Warn(consequence...)
 		return nil
 	}
-	fmt.Fprintf(a.Err, "%s\nContinue? [y/N] ", a.inCluster(consequence))
+	fmt.Fprintf(a.Err, "%s\nContinue? [y/N] ", a.inCluster(consequence...))
 	typed, err := a.readAnswer()
 	if err == nil && !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes") {
 		err = Refusedf("canceled; nothing was changed")
@@ -56,8 +60,10 @@ func (a *App) ConfirmOrWarn(yes bool, consequence string) error {
 	return err
 }
 
-// Warn prints the consequence of a change as a warning.
-func (a *App) Warn(consequence string) { fmt.Fprintf(a.Err, "warning: %s\n", a.inCluster(consequence)) }
+// Warn prints the consequence of a change as a warning. Each argument is one line.
+func (a *App) Warn(consequence ...string) {
+	fmt.Fprintf(a.Err, "warning: %s\n", a.inCluster(consequence...))
+}
 
 // readAnswer reads one line from the terminal.
 func (a *App) readAnswer() (string, error) {

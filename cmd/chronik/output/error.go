@@ -20,7 +20,7 @@ func (a *App) PrintError(err error, online bool) {
 	if online {
 		text = escapeError(err)
 	}
-	fmt.Fprintf(a.WithSuggestions(a.Err), "chronik: %s\n", text)
+	fmt.Fprintf(a.Err, "chronik: %s\n", text)
 }
 
 // EscapeLines applies advice.Escape to each line of a text.

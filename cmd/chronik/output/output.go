@@ -73,7 +73,7 @@ const DocumentVersion = 1
 func (a *App) NewPrinter(kind string, text TextRenderer) *Printer {
 	w := bufio.NewWriterSize(a.Out, 64<<10)
 	return &Printer{
-		w: w, format: a.Format, kind: "chronik/" + kind, text: text, textOut: a.textWriter(a.WithSuggestions(w)),
+		w: w, format: a.Format, kind: "chronik/" + kind, text: text, textOut: a.textWriter(w),
 	}
 }
 
@@ -123,7 +123,7 @@ func (p *Printer) Item(item any) error {
 	return err
 }
 
-// Write writes raw text, such as a record, after the items printed so far. WithSuggestions does not apply to it.
+// Write writes raw text, such as a record, after the items printed so far.
 func (p *Printer) Write(text []byte) (int, error) { return p.w.Write(text) }
 
 // Flush writes buffered output, so that a reader does not wait for it.
@@ -171,7 +171,7 @@ func (p *Printer) writeSummary(summary any) error {
 // text instead.
 func PrintDocument[T any](a *App, kind string, value T, text func(T, io.Writer) error) error {
 	if a.Format == FormatTable {
-		return text(value, a.textWriter(a.WithSuggestions(a.Out)))
+		return text(value, a.textWriter(a.Out))
 	}
 	body, err := Marshal(struct {
 		Kind    string `json:"kind"`

@@ -1,12 +1,11 @@
 package alter
 
 import (
-	"fmt"
+	"strings"
 
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/dataloss"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
@@ -33,13 +32,15 @@ func ReviewSettings(a *output.App, s *session.Session, c settings.Change) (any, 
 	if len(topics) > 0 {
 		remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, topics...))
 	}
+	// AssessSettings has escaped the names in the text, so its line breaks are its own.
+	lines := strings.Split(text, "\n")
 	switch risky := report.MayLoseUnread() || len(report.StartsDeleting) > 0; {
 	case risky && !c.DryRun:
-		return report, a.ConfirmOrWarn(c.Yes, text)
+		return report, a.ConfirmOrWarn(c.Yes, lines...)
 	case risky || report.Records > 0:
-		a.Warn(text)
+		a.Warn(lines...)
 	case c.DryRun:
-		fmt.Fprintln(a.Err, advice.Escape(text))
+		return report, remote.WriteLines(a.Err, lines)
 	}
 	return report, nil
 }

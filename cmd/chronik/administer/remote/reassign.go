@@ -122,7 +122,7 @@ func printNotes(a *output.App, result reassign.Result) {
 		Notef(a, "%s", note)
 	}
 	for _, warning := range result.Warnings {
-		fmt.Fprintln(a.WithSuggestions(a.Err), "warning: "+advice.Escape(warning))
+		fmt.Fprintln(a.Err, "warning: "+advice.Escape(warning))
 	}
 }
 
@@ -133,7 +133,7 @@ func Notef(a *output.App, format string, args ...any) {
 	if a.Format != output.FormatTable {
 		to = a.Err
 	}
-	fmt.Fprintf(a.WithSuggestions(to), "%s\n", advice.Escape(fmt.Sprintf(format, args...)))
+	fmt.Fprintf(to, "%s\n", advice.Escape(fmt.Sprintf(format, args...)))
 }
 
 // PreviewPlan prints the reassignments that ApplyPlan would submit.

@@ -188,17 +188,12 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes, dr
 	names := slices.Sorted(maps.Keys(set))
 	remote.PrintOutlook(a, dataloss.Preview(s, operation.Trim, names...))
 	if dryRun {
-		a.Warn(strings.Join(losses, "; "))
-		var all []session.Change
-		for _, name := range args {
-			all = append(all, session.Change{Name: name, Result: "would have an unclean election"})
-		}
-		return printElections(a, s, all)
+		return previewUnclean(a, s, args, losses)
 	}
 	if err := a.Confirm(yes, strings.Join(losses, "; "), names[0]); err != nil {
 		if !output.IsTerminal(a.In) || !output.IsTerminal(a.Err) {
 			next := s.Advice.Command("partition elect", args).Switch("--unclean", "--yes")
-			return errors.Join(err, fmt.Errorf("next: %s", next))
+			return errors.Join(err, errors.New(next.Because("Nothing was changed. To do it").String()))
 		}
 		return err
 	}
@@ -209,6 +204,16 @@ func electUnclean(a *output.App, s *session.Session, set kadm.TopicsSet, yes, dr
 		return s.RequestError("elect leaders", err, session.NeedsCluster(acl.Alter))
 	}
 	return reportElections(a, s, results, true, details)
+}
+
+// previewUnclean prints what an unclean election of the named partitions would lose.
+func previewUnclean(a *output.App, s *session.Session, names, losses []string) error {
+	a.Warn(strings.Join(losses, "; "))
+	var all []session.Change
+	for _, name := range names {
+		all = append(all, session.Change{Name: name, Result: "would have an unclean election"})
+	}
+	return printElections(a, s, all)
 }
 
 // replicaEndOffset returns the log end offset of one node's replica, which need not be the leader.

@@ -95,7 +95,7 @@ func (o *reassignPlanOptions) run(a *output.App, s *session.Session) error {
 		maps.DeleteFunc(nodes, func(n int32, _ string) bool { return !slices.Contains(o.onto, n) })
 	} else {
 		for _, n := range cordoned {
-			fmt.Fprintf(a.WithSuggestions(a.Err),
+			fmt.Fprintf(a.Err,
 				"node %d is cordoned and gets no new replicas; to use it again: %s\n", n,
 				health.UncordonStep(n).In(s.Advice))
 		}

@@ -1,0 +1,17 @@
+package output
+
+import (
+	"context"
+
+	"chronik.dev/chronik/internal/advice"
+)
+
+// SetScope records the flags with which the user selected a cluster and credentials, in the App that ctx carries. It
+// returns a context that carries them for advice.FromContext.
+func SetScope(ctx context.Context, scope advice.Scope) context.Context {
+	if a, ok := ctx.Value(appKey{}).(*App); ok {
+		a.Advice = scope
+
+	}
+	return advice.NewContext(ctx, scope)
+}
