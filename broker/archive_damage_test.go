@@ -10,7 +10,6 @@ import (
 	"chronik.dev/chronik/test/testenv"
 )
 
-
 // An idle cluster writes no manifest for a long time, but notices that its archive is gone.
 func TestIdleClusterMissesItsArchive(t *testing.T) {
 	t.Parallel()

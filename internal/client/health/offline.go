@@ -75,6 +75,14 @@ func (st *Status) OfflineError(topic string, number int32) error {
 	return nil
 }
 
+// isReplicaOffline reports whether a node has reported its replica of a partition as offline. The metadata of the other
+// nodes may still name that node as the leader.
+func (st *Status) isReplicaOffline(p kafkatext.TopicPartition, node int32) bool {
+	return slices.ContainsFunc(st.OfflineReplicas, func(r OfflineReplica) bool {
+		return r.TopicPartition == p && r.Node == node
+	})
+}
+
 // hasOfflineISRMember reports whether a member of the partition's ISR is running but has its replica offline.
 func (st *Status) hasOfflineISRMember(d kadm.PartitionDetail) bool {
 	return slices.ContainsFunc(st.OfflineReplicas, func(r OfflineReplica) bool {

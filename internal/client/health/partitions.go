@@ -56,7 +56,9 @@ func (in *Inspector) addPartitionHealth(st *Status, sv *survey) {
 		for _, d := range t.Partitions.Sorted() {
 			st.Partitions++
 			p := stateOf(d)
-			if health := p.Health(presence); health.Offline || st.isLeaderBlocked(p.TopicPartition) {
+			health := p.Health(presence)
+			if health.Offline || st.isLeaderBlocked(p.TopicPartition) ||
+				st.isReplicaOffline(p.TopicPartition, p.Leader) {
 				st.Offline = append(st.Offline, p.TopicPartition)
 			} else if health.UnderReplicated {
 				st.UnderReplicated = append(st.UnderReplicated, p.TopicPartition)
