@@ -46,7 +46,7 @@ func removeWALSegments(disk *vfs.Mem) (err error) {
 
 // A node that starts with a lost or damaged part of its data directory repairs it from the other nodes, and records an
 // incident.
-func TestMend(t *testing.T) {
+func TestResync(t *testing.T) {
 	skipLongScenario(t)
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3)
