@@ -86,7 +86,7 @@ func documentedLayers(t *testing.T) map[string]int {
 		t.Fatal(err)
 	}
 	layers := map[string]int{}
-	row := regexp.MustCompile("(?m)^\\| *(-?[0-9]+) *\\| *`([a-z0-9/]+)` *\\|")
+	row := regexp.MustCompile("(?m)^\\| *([0-9]+) *\\| *`([a-z0-9/]+)` *\\|")
 	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
 		if _, twice := layers[m[2]]; twice {
 			t.Errorf("docs/internals/ARCHITECTURE.md lists %s twice", m[2])
