@@ -17,8 +17,8 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// Env holds the facts about a node that all parts share. Open sets them before it starts any part, and they do not
-// change afterwards.
+// Env holds the facts about a node that all parts share. broker.Open sets them before it starts any part, and they do
+// not change afterwards.
 type Env struct {
 	NodeID  int32
 	Logger  *slog.Logger
@@ -60,7 +60,7 @@ const (
 	StartMajorityStep = "start a majority of the nodes; if their disks are lost, see chronik recover --help"
 )
 
-// Identity returns the identity of the data directory. It does not change after Open has returned.
+// Identity returns the identity of the data directory. It does not change after broker.Open has returned.
 func (e *Env) Identity() datadir.Identity { return e.Dir.Identity() }
 
 // ClusterID returns the cluster ID in Kafka's text form.

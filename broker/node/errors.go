@@ -56,8 +56,8 @@ var ErrStaleMetadata = errors.New("the metadata of this node may not have the pa
 // expired. After a pause of the process or of the controller, the next heartbeat usually renews it.
 var ErrLeaseExpired = errors.New("the lease of this node has expired")
 
-// ErrRestart is wrapped by errors of Open, SetListeners and Err after which the caller should close the node and its
-// peer server, and open both again. The data directory records what the next startup has to do.
+// ErrRestart is wrapped by errors of broker.Open, SetListeners and Err after which the caller should close the node and
+// its peer server, and open both again. The data directory records what the next startup has to do.
 var ErrRestart = errors.New("the node restarts to rejoin its cluster")
 
 // errorMapping assigns a Kafka error code to an error of a lower package.

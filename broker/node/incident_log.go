@@ -19,7 +19,7 @@ type IncidentLog struct {
 	*Env
 
 	mu          sync.Mutex
-	counts      map[string]int // calls of report, by class
+	counts      map[string]int // calls of Report, by class
 	lastWarning string         // see WarnOnce
 }
 

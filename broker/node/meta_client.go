@@ -193,7 +193,7 @@ func (m *MetaClient) RetryReconcile(ctx context.Context) error {
 }
 
 // CommitAndReconcile commits a command and waits until the partitions of this node match the result. The reconciler
-// itself must use commit.
+// itself must use Commit.
 func (m *MetaClient) CommitAndReconcile(ctx context.Context, command proto.Message) (metadata.Result, error) {
 	outcome := m.CommitAllAndReconcile(ctx, []proto.Message{command})[0]
 	return outcome.Result, outcome.Err

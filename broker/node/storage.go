@@ -33,7 +33,7 @@ type Storage struct {
 	space     *DiskSpace
 	incidents *IncidentLog
 
-	// open sets these fields, and they do not change afterwards.
+	// Open sets these fields, and they do not change afterwards.
 	env             *partition.Env
 	wal             *writer.Log
 	checkpointer    *partition.Checkpointer
@@ -44,13 +44,13 @@ type Storage struct {
 	checkpointCount  atomic.Uint64
 }
 
-// WAL returns the WAL, or nil before open has succeeded.
+// WAL returns the WAL, or nil before Open has succeeded.
 func (s *Storage) WAL() *writer.Log { return s.wal }
 
-// Checkpointer returns the checkpointer, or nil before open has succeeded.
+// Checkpointer returns the checkpointer, or nil before Open has succeeded.
 func (s *Storage) Checkpointer() *partition.Checkpointer { return s.checkpointer }
 
-// LogEnv returns what the partition logs share, or nil before open.
+// LogEnv returns what the partition logs share, or nil before Open.
 func (s *Storage) LogEnv() *partition.Env { return s.env }
 
 // Report returns what the recovery at startup has found.

@@ -94,7 +94,7 @@ func (tr *Trash) LocalSize() (bytes int64) {
 	return bytes
 }
 
-// Run calls round until the node closes.
+// Run calls Round until the node closes.
 func (tr *Trash) Run() {
 	ticker := time.NewTicker(trashCheckInterval)
 	defer ticker.Stop()

@@ -80,7 +80,7 @@ var ErrLogRolledBack = errors.New(
 
 // ErrDiverged reports that the leader's log contradicts an entry that this member knows to be committed. This can only
 // happen if a voter's disk was rolled back and no running node noticed.
-var ErrDiverged = errors.New("the cluster has elected a leader that lacks committed metadata")
+var ErrDiverged = errors.New("the cluster has elected a controller that lacks committed metadata")
 
 // NotLeaderError is returned for a proposal to a member that is not the leader. If Pending is set, the proposal was
 // appended before leadership was lost and may still take effect. Proposing the same bytes to the new leader is safe,

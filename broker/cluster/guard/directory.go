@@ -53,7 +53,7 @@ type Directory struct {
 	rollbackRegistered atomic.Bool // a registration has reported the rollback
 	excludeOnce        sync.Once
 
-	// mu guards the remaining fields. Open sets some of them without it, before the first probe.
+	// mu guards the remaining fields. broker.Open sets some of them without it, before the first probe.
 	mu sync.Mutex
 	// this process created the Raft state, which therefore cannot be out of date
 	newMember bool
@@ -96,7 +96,7 @@ type ProbeResult struct {
 	Err error
 }
 
-// SetNewMember records whether this process creates the Raft state. Open calls it before Raft starts.
+// SetNewMember records whether this process creates the Raft state. broker.Open calls it before Raft starts.
 func (g *Directory) SetNewMember(isNew bool) {
 	g.newMember = isNew
 	if isNew {

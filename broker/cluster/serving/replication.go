@@ -34,7 +34,7 @@ type Replication struct {
 	manager *replica.Manager
 }
 
-// NewReplication creates the part without a replica manager, which start adds.
+// NewReplication creates the part without a replica manager, which Start adds.
 func NewReplication(p *node.Parts) *Replication {
 	return &Replication{
 		Env:       p.Env,
@@ -53,7 +53,7 @@ func (r *Replication) Start(o replica.Options) {
 	r.manager = replica.NewManager(o)
 }
 
-// Manager returns the replica manager. It is nil before start, and on a node without a network.
+// Manager returns the replica manager. It is nil before Start, and on a node without a network.
 func (r *Replication) Manager() *replica.Manager { return r.manager }
 
 // BlockedReplica is a replica of this node that cannot lead or follow without a risk of losing acknowledged records.

@@ -34,12 +34,12 @@ type Coordinators struct {
 	registrar *membership.Registrar
 	clock     *guard.Clock
 
-	// start sets these fields, and they do not change afterwards.
+	// Start sets these fields, and they do not change afterwards.
 	groups       *coordinator.Coordinator
 	transactions *coordinator.TxnCoordinator
 }
 
-// NewCoordinators creates the part without coordinators, which start adds.
+// NewCoordinators creates the part without coordinators, which Start adds.
 func NewCoordinators(
 	p *node.Parts, leaders *serving.LeaderLogs, lease *membership.Lease, reg *membership.Registrar, clock *guard.Clock,
 ) *Coordinators {
@@ -99,10 +99,10 @@ func (c *Coordinators) Close() {
 	c.groups.Close()
 }
 
-// Groups returns the group coordinator, or nil before start.
+// Groups returns the group coordinator, or nil before Start.
 func (c *Coordinators) Groups() *coordinator.Coordinator { return c.groups }
 
-// Transactions returns the transaction coordinator, or nil before start.
+// Transactions returns the transaction coordinator, or nil before Start.
 func (c *Coordinators) Transactions() *coordinator.TxnCoordinator { return c.transactions }
 
 // FollowTopics tells the group coordinator which topics were deleted, hidden, revealed or purged between two images.
