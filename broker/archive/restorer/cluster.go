@@ -27,6 +27,9 @@ type Options struct {
 	AcceptLoss int // see restore.Request
 	// FailFast ends the restore at a full disk or a store that stays down. Otherwise the node waits for the operator.
 	FailFast bool
+	// Store is the store at URL, if the caller has opened it. Its key may have come from a pipe, which cannot be read
+	// again.
+	Store store.Store
 }
 
 // Error is the reason why a cluster cannot be restored.

@@ -202,6 +202,9 @@ func (r *Restorer) OpenStore(url string, readOnly bool, retry store.Retry) (stor
 	if r.own != nil && url == r.Static.ArchiveURL() {
 		return store.WithRetry(r.own, retry), nil
 	}
+	if o := r.options; readOnly && o != nil && o.Store != nil && url == o.URL {
+		return store.WithRetry(o.Store, retry), nil
+	}
 	s, err := store.Open(url, store.Options{KeyFile: r.Static.ArchiveKeyFile(), ReadOnly: readOnly, FS: r.FS})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStoreSettings, err)

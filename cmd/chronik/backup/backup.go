@@ -43,7 +43,11 @@ credentials file.`,
 }
 
 // source is the archive that a command reads.
-type source struct{ url, keyFile string }
+type source struct {
+	url     string
+	keyFile string
+	objects store.Store // set by open, without retries
+}
 
 // addFlags adds the flags of a command that reads an archive.
 func (s *source) addFlags(cmd *cobra.Command) {
@@ -64,6 +68,7 @@ func (s *source) open(ctx context.Context, url string) (*archive.Archive, error)
 	if err != nil {
 		return nil, err
 	}
+	s.objects = objects
 	opened, err := archive.Open(ctx, store.WithRetry(objects, commandRetry))
 	return opened, s.explain(err)
 }

@@ -141,5 +141,6 @@ func describeCheck(r *archivereport.Report) (session.Change, error) {
 	}
 	change.Detail = humanize.Count(r.Catalog.Damaged, "damaged object")
 	return change, output.Errorf(output.ExitCorrupt, "the archive is damaged, and the cluster uploads the affected "+
-		"partitions again; to see which points are lost, run: %s", (&source{r.URL, r.KeyFile}).verifyDeep())
+		"partitions again; to see which points are lost, run: %s",
+		(&source{url: r.URL, keyFile: r.KeyFile}).verifyDeep())
 }

@@ -135,15 +135,13 @@ func (o *rehearseOptions) restoreToTemporaryNode(
 		return nil, fmt.Errorf("create the temporary node: %w; choose a directory with --work-dir", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	cfg := config.New()
-	if err := cfg.Set("chronik.archive.key.file", o.keyFile, config.Flag, "--key-file"); err != nil {
-		return nil, err
-	}
 	began := time.Now()
 	node, err := broker.Open(ctx, broker.Options{
-		DataDir: dir, Config: cfg, FS: vfs.OS, Logger: slog.New(slog.DiscardHandler),
+		DataDir: dir, Config: config.New(), FS: vfs.OS, Logger: slog.New(slog.DiscardHandler),
 		Version: output.BuildInfo().Version,
-		Restore: &restorer.Options{URL: o.url, When: when, AcceptLoss: restore.AnyLoss, FailFast: true},
+		Restore: &restorer.Options{
+			URL: o.url, Store: o.objects, When: when, AcceptLoss: restore.AnyLoss, FailFast: true,
+		},
 	})
 	if err != nil {
 		return nil, err

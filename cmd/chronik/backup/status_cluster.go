@@ -111,7 +111,9 @@ func judge(nodes []nodeStatus, scope advice.Scope) (*clusterStatus, error) {
 }
 
 // source returns the archive as a command on a node's host would name it.
-func (st *clusterStatus) source() *source { return &source{st.Archive.URL, st.Archive.KeyFile} }
+func (st *clusterStatus) source() *source {
+	return &source{url: st.Archive.URL, keyFile: st.Archive.KeyFile}
+}
 
 func (st *clusterStatus) addProblemsOf(n nodeStatus) {
 	switch {
