@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -133,6 +134,27 @@ func (s *Session) MayOnCluster(operation kmsg.ACLOperation) bool {
 		return true
 	}
 	return response.ClusterAuthorizedOperations&(1<<operation) != 0
+}
+
+// CheckDeletable returns the error with which the ACLs would deny a deletion from the topics. It is for a dry run,
+// because Kafka's requests that delete have no option to only validate. It returns nil if the broker does not tell.
+func (s *Session) CheckDeletable(action string, topics ...string) error {
+	request := kmsg.NewPtrMetadataRequest()
+	request.IncludeTopicAuthorizedOperations = true
+	for _, topic := range topics {
+		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	}
+	response, err := request.RequestWith(s.Ctx, s.Client)
+	if err != nil {
+		return nil
+	}
+	for _, t := range response.Topics {
+		isKnown := t.ErrorCode == 0 && t.Topic != nil && t.AuthorizedOperations != math.MinInt32
+		if isKnown && t.AuthorizedOperations&(1<<kmsg.ACLOperationDelete) == 0 {
+			return s.RequestError(action, kerr.TopicAuthorizationFailed, Needs(acl.Topic, acl.Delete, *t.Topic)...)
+		}
+	}
+	return nil
 }
 
 // firstSeed returns the first bootstrap address.

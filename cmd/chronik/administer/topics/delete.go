@@ -89,6 +89,12 @@ func (o *deleteOptions) run(a *output.App, s *session.Session, names []string) e
 	}
 	outlook := dataloss.Preview(s, operation.Delete, present...)
 	mayUndelete := s.MayOnCluster(kmsg.ACLOperationAlter)
+	// An administrator may have Delete on the cluster, which a broker does not report.
+	if o.dryRun && !mayUndelete && len(present) > 0 {
+		if err := s.CheckDeletable("delete "+strings.Join(present, ", "), present...); err != nil {
+			return err
+		}
+	}
 	remote.PrintOutlook(a, outlook)
 	err = o.confirm(a, s, infos, func(t *topicInfo) string { return undoClause(outlook, t) })
 	if err == nil && !o.yes && !o.dryRun {

@@ -96,6 +96,11 @@ func (o *deleteRecordsOptions) run(a *output.App, cmd *cobra.Command, topic stri
 	if err != nil {
 		return err
 	}
+	if o.dryRun {
+		if err := s.CheckDeletable("delete records of "+topic, topic); err != nil {
+			return err
+		}
+	}
 	sum := deletedTotals{DryRun: o.dryRun, Loss: dataloss.Assess(s, ranges)}
 	var failures map[int32]error
 	if len(ranges) > 0 {
