@@ -21,6 +21,7 @@ func TestMistakes(t *testing.T) {
 		"log diff a":                     "B is missing",
 		"group reset-offsets g --to end": "--topic TOPIC or --all-topics is missing",
 		"consume a b":                    `unexpected argument "b"`,
+		"txn abort -- -a --yes":          "put flags before the --",
 		"serve data":                     `chronik serve takes no arguments, but got "data"`,
 		"topics list":                    "did you mean chronik topic?",
 		"topic ls":                       "did you mean chronik topic list?",

@@ -43,6 +43,9 @@ func ExplainError(cmd *cobra.Command, err error) error {
 			})
 			return fmt.Errorf("%s is missing%s%s", need[len(args)], hint, usageHint(cmd))
 		}
+		if last := args[len(args)-1]; cmd.ArgsLenAtDash() >= 0 && strings.HasPrefix(last, "--") {
+			return fmt.Errorf("unexpected argument %q; put flags before the --%s", last, usageHint(cmd))
+		}
 		return fmt.Errorf("unexpected argument %q; quote arguments that contain spaces%s", args[len(args)-1],
 			usageHint(cmd))
 	case strings.HasPrefix(text, "unknown command ") && !cmd.HasSubCommands():

@@ -32,7 +32,7 @@ func (st *Status) advise(meta *kadm.Metadata) {
 	} else if len(missing)+len(st.Unreachable)+len(st.Blocked) == 0 && len(st.UnderReplicated) > len(st.Throttled) &&
 		!condition.Has(st.Conditions, condition.ReassignmentStalled) {
 		st.addStep("wait: replicas are catching up; if this persists, %s shows which are out of the ISR",
-			st.scope.Command("topic describe").Quoted())
+			st.scope.Command("topic describe", "TOPIC").Quoted())
 	}
 	if len(st.Throttled) > 0 {
 		st.add(throttleStep)

@@ -132,7 +132,7 @@ func (s *Session) nextStep(err error) string {
 	case errors.Is(err, kerr.LeaderNotAvailable), errors.Is(err, kerr.KafkaStorageError):
 		return "run " + s.Quoted("cluster status") + " for the next steps"
 	case errors.Is(err, kerr.TopicAlreadyExists):
-		return s.Quoted("topic describe") + " shows the topic; pass --if-not-exists to ignore this error"
+		return s.Quoted("topic list") + " lists all topics; pass --if-not-exists to ignore this error"
 	case errors.Is(err, kerr.InvalidReplicationFactor):
 		return s.Quoted("cluster describe") + " lists the available brokers"
 	case errors.Is(err, kerr.ThrottlingQuotaExceeded):
