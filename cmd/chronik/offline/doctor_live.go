@@ -54,7 +54,11 @@ func (d liveDiagnosis) writeText(w io.Writer) error {
 		text.WriteString("not checked: " + advice.Escape(d.Unchecked) + "\n")
 	case len(d.ClusterProblems) > 0:
 		fmt.Fprintf(&text, "the cluster is %s: %s\n", d.status.Verdict, d.status.Headline())
-		text.WriteString(strings.Join(d.status.Lines(), "\n") + "\n")
+		status := *d.status
+		if d.Verdict != finding.Clean {
+			status.Next = nil // the cluster's advice about damaged files is to run this command
+		}
+		text.WriteString(strings.Join(status.Lines(), "\n") + "\n")
 	default:
 		return diagnosisText(d.Diagnosis, w)
 	}
