@@ -16,7 +16,10 @@ func TestClusterRemarks(t *testing.T) {
 	}{
 		"healthy": {Cluster{Nodes: []ClusterNode{up, up, up}}, 1, LevelOK, "Healthy: 3 nodes serve 6 partitions"},
 		"one is down": {
-			Cluster{Nodes: []ClusterNode{up, up, down}, UnderReplicated: PartitionNames{1, []string{"a-0"}}}, 1,
+			Cluster{
+				Nodes:           []ClusterNode{up, up, down},
+				UnderReplicated: PartitionNames{Count: 1, First: []string{"a-0"}},
+			}, 1,
 			LevelCritical, "Node 3 is down",
 		},
 		"full": {
@@ -24,15 +27,24 @@ func TestClusterRemarks(t *testing.T) {
 			"The disk of node 2 is full",
 		},
 		"under-replicated": {
-			Cluster{Nodes: []ClusterNode{up, up, up}, UnderReplicated: PartitionNames{2, []string{"a-0", "a-1"}}}, 1,
+			Cluster{
+				Nodes:           []ClusterNode{up, up, up},
+				UnderReplicated: PartitionNames{Count: 2, First: []string{"a-0", "a-1"}},
+			}, 1,
 			LevelWarning, "2 partitions of the cluster are under-replicated: a-0, a-1",
 		},
 		"no acks=all": {
-			Cluster{Nodes: []ClusterNode{up}, UnderMinISR: PartitionNames{1, []string{"a-0"}}}, 1, LevelCritical,
+			Cluster{
+				Nodes:       []ClusterNode{up},
+				UnderMinISR: PartitionNames{Count: 1, First: []string{"a-0"}},
+			}, 1, LevelCritical,
 			"1 partition of the cluster is under min ISR and rejects acks=all writes: a-0",
 		},
 		"offline": {
-			Cluster{Nodes: []ClusterNode{up}, Offline: PartitionNames{12, []string{"a-0", "a-1", "a-2", "a-3"}}}, 1,
+			Cluster{
+				Nodes:   []ClusterNode{up},
+				Offline: PartitionNames{Count: 12, First: []string{"a-0", "a-1", "a-2", "a-3"}},
+			}, 1,
 			LevelCritical, "a-0, a-1, a-2 and 9 more",
 		},
 		"no controller": {Cluster{Nodes: []ClusterNode{up}}, 0, LevelCritical, "There is no active controller"},

@@ -74,7 +74,8 @@ func (r *Replication) BlockedReplicas() []BlockedReplica {
 		if t == nil {
 			continue
 		}
-		b := BlockedReplica{TopicPartition: node.TopicPartition{t.Name, blocked.ID.Partition}, Blocked: blocked}
+		tp := node.TopicPartition{Topic: t.Name, Partition: blocked.ID.Partition}
+		b := BlockedReplica{TopicPartition: tp, Blocked: blocked}
 		switch blocked.Obstacle {
 		case replica.MissingMarker:
 			b.Command = advice.Command("repair plan", r.AbsoluteDataDir()).Line()
