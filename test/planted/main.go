@@ -109,7 +109,12 @@ func run(patches []patch, within time.Duration, parallel int, verbose bool) erro
 	for range parallel {
 		group.Go(func() {
 			for o := range next {
-				o.runCatcher(ctx, work)
+				// The first bug and its control have no time limit, so that a slow catcher cannot leave the run empty.
+				limit := ctx
+				if o == &runs[0] || o == &runs[1] {
+					limit = interrupted
+				}
+				o.runCatcher(limit, work)
 				if verbose {
 					fmt.Printf("=== %s: %s\n%s\n", o.patch.name, o.catcher, o.output)
 				}
