@@ -217,11 +217,18 @@ func TestTruncateTail(t *testing.T) {
 
 // TestTruncateTorn checks that an unacknowledged torn write is truncated, with or without its LSN as the argument.
 func TestTruncateTorn(t *testing.T) {
-	n := startNode(t, vfs.NewMem(1))
-	n.create("t", 1)
-	n.produce("t", 0, 3, "v")
-	n.large = 20_000
-	left, all := n.killAfterLastBatch("t")
+	var left *vfs.Mem
+	var all []string
+	// Zeros are the previous content only of a growing segment. Now and then the batch goes into a prewritten one.
+	for isGrowing := false; !isGrowing; {
+		n := startNode(t, vfs.NewMem(1))
+		n.create("t", 1)
+		n.produce("t", 0, 3, "v")
+		n.large = 20_000
+		left, all = n.killAfterLastBatch("t")
+		_, inv := batchLSNs(t, left, "t")
+		isGrowing = inv.Segments[len(inv.Segments)-1].Growing
+	}
 	last := lastGroup(t, left)
 	// zero the write group and the marker after it
 	for at := int64(wal.BlockSize); at < last.Size+wal.BlockSize; at += wal.BlockSize {
