@@ -1,0 +1,261 @@
+package operation
+
+import "time"
+
+// The names of the operations of `mirror`, with their arguments and results. Any node responds for the whole cluster.
+const (
+	StartMirror = "start-mirror" // MirrorChange, MirrorPlan; it also changes or resumes a link
+	// MirrorStatus (MirrorQuery, Mirror) needs only DESCRIBE on the cluster.
+	MirrorStatus  = "mirror-status"
+	VerifyMirror  = "verify-mirror"  // Comparison, Comparison; the client repeats it with the result until Done is set
+	PromoteMirror = "promote-mirror" // Promotion, Promoted
+	RevertMirror  = "revert-mirror"  // no arguments, Reverted; the client repeats it while Draining is set
+	StopMirror    = "stop-mirror"    // no arguments, MirrorStopped
+)
+
+// MirrorChange has the settings of a link that are to change. A new link needs From.
+type MirrorChange struct {
+	From          *string `json:"from,omitempty"`
+	Topics        *string `json:"topics,omitempty"`
+	Groups        *string `json:"groups,omitempty"`
+	ForwardWrites *bool   `json:"forward_writes,omitempty"`
+	Rate          *int64  `json:"rate,omitempty"`
+}
+
+// MirrorSettings are the settings of a link.
+type MirrorSettings struct {
+	From            string `json:"from"` // the bootstrap addresses of the source, separated by commas
+	SourceClusterID string `json:"source_cluster_id"`
+	// Topics and Groups are regular expressions that must match a whole name. An empty one matches all names.
+	Topics        string `json:"topics"`
+	Groups        string `json:"groups"`
+	ForwardWrites bool   `json:"forward_writes"`
+	Rate          int64  `json:"rate"` // bytes per second for the whole cluster; 0 is unlimited
+}
+
+// MirrorPlan says what a link copies. The counts include what an existing link has copied already.
+type MirrorPlan struct {
+	MirrorSettings
+	Existed    bool `json:"existed"` // the cluster had a link before
+	TopicCount int  `json:"topic_count"`
+	Partitions int  `json:"partitions"`
+	GroupCount int  `json:"group_count"`
+	ACLs       int  `json:"acls"`
+	Quotas     int  `json:"quotas"`
+	// Adopted are topics of this cluster that the source has promoted. They become read-only and follow the source.
+	Adopted []string `json:"adopted,omitempty"`
+	// Bytes is the size of one replica of the topics that are still to be created, and NodeBytes what they need on the
+	// node that gets the most. Both are -1 if the source does not tell.
+	Bytes     int64 `json:"bytes"`
+	NodeBytes int64 `json:"node_bytes"`
+	// Seconds estimates the duration of the first copy. It is measured only in a dry run, and is -1 if unknown.
+	Seconds int64 `json:"seconds"`
+	// Notes say what does not carry over, and Problems what would keep the link from being promoted.
+	Notes    []string        `json:"notes"`
+	Problems []MirrorProblem `json:"problems"`
+}
+
+// MirrorProblem is a reason why a link is not ready for its next step.
+type MirrorProblem struct {
+	Kind MirrorProblemKind `json:"kind"`
+	Text string            `json:"text"` // a sentence without a capital and a period, which names its subject
+	Next string            `json:"next"`
+	// These say what the problem concerns, if it is not the whole link. Partition has the form orders-0.
+	Topic     string `json:"topic,omitempty"`
+	Partition string `json:"partition,omitempty"`
+	Group     string `json:"group,omitempty"`
+}
+
+// MirrorProblemKind identifies a class of problems of a link.
+type MirrorProblemKind string
+
+// The kinds, in the order in which they are listed.
+const (
+	LinkStopped       MirrorProblemKind = "link_stopped"       // by `mirror stop` or `mirror revert`
+	SourceFailing     MirrorProblemKind = "source_failing"     // a node cannot use the source
+	MirrorUnknown     MirrorProblemKind = "unknown"            // a node does not respond, or a partition has no leader
+	PartitionStopped  MirrorProblemKind = "partition_stopped"  // it cannot follow the source, or cannot be written back
+	TopicNotCopied    MirrorProblemKind = "topic_not_copied"   // its name is taken, or it cannot be created
+	PartitionBehind   MirrorProblemKind = "partition_behind"   // in either direction
+	OffsetsBehind     MirrorProblemKind = "offsets_behind"     // the group offsets are old
+	SourceWritten     MirrorProblemKind = "source_written"     // a producer still writes to the source
+	SourceTransaction MirrorProblemKind = "source_transaction" // a transaction is open on the source
+	GroupOnSource     MirrorProblemKind = "group_on_source"    // a group has members on the source
+	GroupRunning      MirrorProblemKind = "group_running"      // a group has members here, which prevents a revert
+	NotWrittenBack    MirrorProblemKind = "not_written_back"   // a topic cannot be reverted
+	RevertUnfinished  MirrorProblemKind = "revert_unfinished"  // writes have ended, and the revert is not complete
+)
+
+// DefaultIdle is how long no other client must have written to the source before a promotion.
+const DefaultIdle = 30 * time.Second
+
+// MirrorQuery selects the promotion that a status assesses.
+type MirrorQuery struct {
+	Topics    string `json:"topics,omitempty"`     // a regular expression; empty selects all topics
+	IdleMS    *int64 `json:"idle_ms,omitempty"`    // nil is DefaultIdle
+	WriteBack bool   `json:"write_back,omitempty"` // groups may then stay on the source
+	// Brief returns only the settings and the states of the topics, and asks no other node.
+	Brief bool `json:"brief,omitempty"`
+}
+
+// TopicState is the relation of a topic to its source.
+type TopicState string
+
+// The states. A topic accepts writes of its own in the states promoted, writing_back and detached.
+const (
+	Mirroring   TopicState = "mirroring"
+	Holding     TopicState = "holding"      // a promotion is in progress, and writes wait
+	WasPromoted TopicState = "promoted"     // the link watches the source for other writes
+	WritingBack TopicState = "writing_back" // promoted, and the link keeps the source up to date
+	Detached    TopicState = "detached"     // promoted, and the period of write-back is over
+	Reverting   TopicState = "reverting"
+	WasReverted TopicState = "reverted"
+)
+
+// Mirror is the status of a link.
+type Mirror struct {
+	Exists bool `json:"exists"` // if it is false, the other fields are empty
+	MirrorSettings
+	Stopped bool `json:"stopped"`
+	// Complete means that all topics were promoted, so the link copies no new ones.
+	Complete bool `json:"complete"`
+	// Ready means that there is no problem: the selected topics can be promoted, or, if none is mirroring, that the
+	// link is healthy.
+	Ready bool `json:"ready"`
+	MirrorLag
+	// Progress is set while the first copy of a partition is running.
+	Progress *CopyProgress `json:"progress,omitempty"`
+
+	TopicStates []MirrorTopic   `json:"topic_states"` // by name
+	GroupStates []MirrorGroup   `json:"group_states"` // by name
+	Problems    []MirrorProblem `json:"problems"`
+	Notes       []string        `json:"notes"` // what does not carry over
+}
+
+// MirrorLag says how far the copy is behind. After a promotion with write-back, the source is the copy.
+type MirrorLag struct {
+	LagMS      int64 `json:"lag_ms"`      // of the partition that is furthest behind; -1 if unknown
+	LagRecords int64 `json:"lag_records"` // the sum of the offsets that are known to be missing
+	// OffsetsAgeMS is the age of the group offsets. It is -1 if it is unknown, or if they are no longer copied.
+	OffsetsAgeMS int64 `json:"offsets_age_ms"`
+}
+
+// CopyProgress describes the first copy. The total is extrapolated from the records that have been copied.
+type CopyProgress struct {
+	Bytes          int64 `json:"bytes"`
+	TotalBytes     int64 `json:"total_bytes"`
+	BytesPerSecond int64 `json:"bytes_per_second"`
+	SecondsLeft    int64 `json:"seconds_left"` // -1 if unknown
+}
+
+// MirrorTopic is the status of one topic of a link.
+type MirrorTopic struct {
+	Name           string     `json:"name"`
+	State          TopicState `json:"state"`
+	Partitions     int        `json:"partitions"`
+	Stopped        int        `json:"stopped"` // partitions
+	LagMS          int64      `json:"lag_ms"`  // -1 if unknown
+	LagRecords     int64      `json:"lag_records"`
+	WriteBackUntil time.Time  `json:"write_back_until,omitzero"`
+}
+
+// MirrorGroup is the status of one group of a link.
+type MirrorGroup struct {
+	Name     string `json:"name"`
+	Moved    bool   `json:"moved"`             // it commits here, and its offsets are no longer copied
+	OnSource bool   `json:"on_source"`         // it has members on the source
+	Waiting  string `json:"waiting,omitempty"` // why members that are trying to join here must wait
+}
+
+// MirrorNode is what one node contributes to a link, for its metrics and the dashboard.
+type MirrorNode struct {
+	From     string `json:"from"`
+	IsUsable bool   `json:"source_usable"` // the last request for the source's metadata has succeeded
+	MirrorLag
+	// Partitions counts the partitions that the node leads, and Stopped those of them that are stopped.
+	Partitions map[TopicState]int `json:"partitions"`
+	Stopped    int                `json:"stopped"`
+	Progress   *CopyProgress      `json:"progress,omitempty"`
+	// These count since the process has started.
+	CopiedBytes      int64 `json:"copied_bytes"`
+	ForwardedBytes   int64 `json:"forwarded_bytes"`
+	WrittenBackBytes int64 `json:"written_back_bytes"`
+}
+
+// Comparison is the state of a comparison of both sides, batch by batch. The first request is empty.
+type Comparison struct {
+	Done       bool                  `json:"done"`
+	Partitions []PartitionComparison `json:"partitions"`
+}
+
+// PartitionComparison is the state of the comparison of one partition.
+type PartitionComparison struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Next      int64  `json:"next"` // the offset at which the comparison continues
+	End       int64  `json:"end"`  // the end of the committed offsets that both sides had at its beginning, or -1
+	Bytes     int64  `json:"bytes"`
+	// Compacted counts the batches that could not be compared, because one side has compacted them.
+	Compacted  int64  `json:"compacted"`
+	Difference string `json:"difference,omitempty"` // the first one
+	Unknown    string `json:"unknown,omitempty"`    // why the partition could not be compared
+}
+
+// Promotion says which topics to promote, and how.
+type Promotion struct {
+	Topics      string `json:"topics,omitempty"`  // as in MirrorQuery
+	IdleMS      *int64 `json:"idle_ms,omitempty"` // as in MirrorQuery
+	WriteBackMS int64  `json:"write_back_ms,omitempty"`
+	Force       bool   `json:"force,omitempty"`
+}
+
+// Promoted is the result of a Promotion, or what it would be.
+type Promoted struct {
+	From     string   `json:"from"`
+	Topics   []string `json:"topics"`
+	Promoted bool     `json:"promoted"` // false in a dry run, and if Problems have prevented it
+	// Problems prevent the promotion. With Force, they are what it has overridden.
+	Problems []MirrorProblem `json:"problems"`
+	Notes    []string        `json:"notes"`
+	PauseMS  int64           `json:"pause_ms"` // how long writes have waited
+	// The remaining fields are set with Force. Lag is as of the last contact with the source.
+	Lag     []PartitionLag       `json:"lag,omitempty"`
+	Aborted []AbortedTransaction `json:"aborted,omitempty"`
+}
+
+// PartitionLag says what a partition may lack.
+type PartitionLag struct {
+	Partition string `json:"partition"`
+	End       int64  `json:"end"`        // here; -1 if unknown
+	SourceEnd int64  `json:"source_end"` // -1 if unknown
+	AgeMS     int64  `json:"age_ms"`     // since it last had all records of the source; -1 if unknown
+}
+
+// AbortedTransaction is a transaction of the source that a promotion aborts.
+type AbortedTransaction struct {
+	Partition   string `json:"partition"`
+	ProducerID  int64  `json:"producer_id"`
+	FirstOffset int64  `json:"first_offset"`
+}
+
+// Reverted is the result of a revert, or what it would be.
+type Reverted struct {
+	From     string   `json:"from"`
+	Topics   []string `json:"topics"`
+	Groups   []string `json:"groups"`   // whose offsets are committed on the source
+	Reverted bool     `json:"reverted"` // the source has everything, and applications can return to it
+	// Draining means that writes have ended, and that Problems are what the revert waits for. Otherwise, Problems have
+	// prevented it.
+	Draining bool            `json:"draining"`
+	Problems []MirrorProblem `json:"problems"`
+	Notes    []string        `json:"notes"`
+}
+
+// MirrorStopped is the result of StopMirror, or what it would be.
+type MirrorStopped struct {
+	From string `json:"from"`
+	// ReadOnly are the topics that were not promoted. They keep their records, and `mirror start` resumes them.
+	ReadOnly []string `json:"read_only"`
+	// WriteBackEnds are the topics that can no longer be reverted.
+	WriteBackEnds []string `json:"write_back_ends"`
+}
