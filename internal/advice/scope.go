@@ -41,7 +41,7 @@ func (c Scope) Command(name string, args ...any) Step { return Command(name, arg
 // clusterCommands matches the names of the commands that can connect to a cluster, and those of localCommands.
 const clusterCommands = `produce|consume|top|doctor|partition reassign [a-z][a-z-]*|undelete(?: topic| group)?|` +
 	`(?:archive|backup) (?:take-over|status|check)|` +
-	`(?:topic|partition|group|txn|acl|user|quota|config|cluster) [a-z][a-z-]*`
+	`(?:topic|partition|group|txn|acl|user|quota|config|cluster|mirror) [a-z][a-z-]*`
 
 var (
 	clusterCommand = regexp.MustCompile(`^(?:` + clusterCommands + `)$`)

@@ -1,8 +1,8 @@
 // Package administer assembles the commands that talk to a running cluster, chronik's or Apache Kafka's.
 //
-// Each family of commands is a package: access (acl, user, quota), cluster, configs, groups, records (produce,
-// consume), top, topics (topic, partition), transactions and undelete. Package doctor is the part of `chronik doctor`
-// that examines a running cluster. No family imports another. They share these packages:
+// Each family of commands is a package: access (acl, user, quota), cluster, configs, groups, mirror, records
+// (produce, consume), top, topics (topic, partition), transactions and undelete. Package doctor is the part of `chronik
+// doctor` that examines a running cluster. No family imports another. They share these packages:
 //
 //   - session connects to a cluster, explains failed requests, and makes the lookups that most commands need.
 //   - health collects the status of a cluster and the advice for an operator.
@@ -23,6 +23,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/cluster"
 	"chronik.dev/chronik/cmd/chronik/administer/configs"
 	"chronik.dev/chronik/cmd/chronik/administer/groups"
+	"chronik.dev/chronik/cmd/chronik/administer/mirror"
 	"chronik.dev/chronik/cmd/chronik/administer/records"
 	"chronik.dev/chronik/cmd/chronik/administer/top"
 	"chronik.dev/chronik/cmd/chronik/administer/topics"
@@ -38,7 +39,7 @@ func Commands(a *output.App, configShow *cobra.Command) []*cobra.Command {
 	return []*cobra.Command{
 		cluster.Command(a), topics.TopicCommand(a), topics.PartitionCommand(a), configs.Command(a, configShow),
 		groups.Command(a), transactions.Command(a), access.ACLCommand(a), access.UserCommand(a), access.QuotaCommand(a),
-		records.ProduceCommand(a), records.ConsumeCommand(a), undelete.Command(a),
+		records.ProduceCommand(a), records.ConsumeCommand(a), undelete.Command(a), mirror.Command(a),
 		top.Command(a, actionCommands), contexts.Command(a),
 	}
 }

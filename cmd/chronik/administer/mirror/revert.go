@@ -1,0 +1,128 @@
+package mirror
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/session"
+)
+
+type revertOptions struct {
+	changeOptions
+	drainTimeout time.Duration
+}
+
+func newRevertCommand(a *output.App) *cobra.Command {
+	o := &revertOptions{}
+	cmd := &cobra.Command{
+		Use:   "revert",
+		Short: "Return to the source after a promotion with write-back",
+		Long: `Hand the topics back to the source, with equal offsets. Stop the consumers that have moved here first.
+The command ends writes here, aborts open transactions, waits until the source has every record, and
+commits the offsets of the moved groups there. Then restart the applications against the source.
+
+A revert is final: the topics stay read-only here. To move again, delete them here and start a new
+link. On a terminal, the command asks for confirmation.
+
+If the command is interrupted, run it again.`,
+		Example: `  chronik mirror revert --dry-run
+  chronik mirror revert`,
+		Args: cobra.NoArgs,
+		RunE: o.WithSession(func(s *session.Session, _ []string) error { return o.run(a, s) }),
+	}
+	usage.DurationFlag(cmd.Flags(), &o.drainTimeout, "drain-timeout", 10*time.Minute,
+		"wait at most `DURATION` for the source to get every record")
+	o.addFlags(a, cmd)
+	return usage.WithEffect(cmd, usage.ChangesCluster)
+}
+
+func requestRevert(s *session.Session, apply bool) (operation.Reverted, error) {
+	v, err := operate[operation.Reverted](s, "revert the mirror", operation.RevertMirror, apply, struct{}{})
+	if err != nil && apply {
+		err = fmt.Errorf("%w; writes may have ended here, and %s continues the revert", err, s.Quoted("mirror revert"))
+	}
+	completeAdvice(s.Advice, v.Problems)
+	return v, err
+}
+
+func (o *revertOptions) run(a *output.App, s *session.Session) error {
+	v, err := requestRevert(s, false)
+	if err != nil {
+		return err
+	}
+	if !o.dryRun && (v.Draining || len(v.Problems) == 0) {
+		if !v.Draining && !v.Reverted && !o.yes {
+			if err := a.ConfirmOrWarn(false, fmt.Sprintf("%s will be read-only for good, and applications must return "+
+				"to %s", countAndList(v.Topics, "topic"), v.From)); err != nil {
+				return err
+			}
+		}
+		if v, err = o.drain(a, s); err != nil {
+			return err
+		}
+	}
+	r, code := o.describe(s.Advice, v)
+	if err := printResult(a, "mirror-revert", v, r); err != nil || code == output.ExitClean {
+		return err
+	}
+	return &output.ExitError{Code: code} // the problems are the message
+}
+
+// drain repeats the revert until it has ended, cannot continue, or has taken too long.
+func (o *revertOptions) drain(a *output.App, s *session.Session) (operation.Reverted, error) {
+	started, printed := time.Now(), time.Now()
+	for ; ; time.Sleep(pollInterval) {
+		v, err := requestRevert(s, true)
+		if err != nil || !v.Draining || time.Since(started) >= o.drainTimeout ||
+			len(ofKinds(v.Problems, operation.PartitionStopped)) > 0 {
+			return v, err
+		}
+		if time.Since(printed) >= progressLogInterval {
+			printed = time.Now()
+			r := &report{}
+			r.addf("writes have ended; waiting for %s", v.From)
+			r.addProblems(v.Problems)
+			if err := r.write(a.Err); err != nil {
+				return v, err
+			}
+		}
+	}
+}
+
+// describe returns the report and the exit code for the result of a revert.
+func (o *revertOptions) describe(scope advice.Scope, v operation.Reverted) (r *report, code int) {
+	r = &report{}
+	what := fmt.Sprintf("%s and the offsets of %s to %s", countAndList(v.Topics, "topic"),
+		countAndList(v.Groups, "group"), v.From)
+	var last string
+	switch {
+	case v.Reverted:
+		r.addf("reverted %s", what)
+		last = "next: grant Write on the source again if it was revoked, and restart the applications against " + v.From
+	case v.Draining:
+		r.addf("the revert is not complete: writes have ended here, and applications must not use %s yet", v.From)
+		last = "next: " + scope.Command("mirror revert").Because("continue the revert").String()
+		code = output.ExitTimeout
+		if o.dryRun || len(ofKinds(v.Problems, operation.PartitionStopped)) > 0 {
+			code = output.ExitFailed
+		}
+	case o.dryRun && len(v.Problems) == 0:
+		r.addf("would revert %s", what)
+		last = "nothing was changed; to revert, repeat the command without --dry-run"
+	default:
+		r.addf("cannot revert to %s; nothing was changed", v.From)
+		code = output.ExitRefused
+	}
+	r.addNotes(scope, v.Notes)
+	r.addProblems(v.Problems)
+	if last != "" {
+		r.addf("%s", last)
+	}
+	return r, code
+}

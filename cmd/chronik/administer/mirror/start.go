@@ -1,0 +1,252 @@
+package mirror
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// progressLogInterval is the time between two lines of progress if standard error is not a terminal.
+const progressLogInterval = 10 * time.Second
+
+type startOptions struct {
+	changeOptions
+	from, topics, groups, rate string
+	forward, wait              bool
+}
+
+func newStartCommand(a *output.App) *cobra.Command {
+	o := &startOptions{}
+	cmd := &cobra.Command{
+		Use:   "start",
+		Short: "Start, change or resume the link to a source",
+		Long: `Start to copy the source. Its topics are read-only here until they are promoted. With
+--forward-writes, this cluster accepts writes to them and passes them on to the source. Transactions
+are not forwarded.
+
+Run the command again to change the link or to resume it. Settings whose flags are omitted stay as
+they are.
+
+--dry-run says what would not carry over, and how much disk space and time the first copy needs.
+
+If the source is a chronik cluster that has promoted topics of this one, those topics become read-only
+and follow the source. The command then asks for confirmation; without a terminal, pass --yes.`,
+		Example: `  chronik mirror start --from kafka1:9092 --dry-run
+  chronik mirror start --from kafka1:9092 --rate 50 --wait
+  chronik mirror start --forward-writes --rate 0`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			change, err := o.parseChange(cmd)
+			if err != nil {
+				return err
+			}
+			return o.WithSession(func(s *session.Session, _ []string) error { return o.run(a, s, change) })(cmd, args)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.from, "from", "", "`HOST:PORT` of a broker of the source, or a comma-separated list")
+	f.BoolVar(&o.forward, "forward-writes", false, "pass writes on to the source; --forward-writes=false ends that")
+	f.StringVar(&o.topics, "topics", "", "copy only the topics whose whole name matches `REGEXP`")
+	f.StringVar(&o.groups, "groups", "", "copy only the offsets of groups whose whole name matches `REGEXP`")
+	f.StringVar(&o.rate, "rate", "",
+		"limit the whole cluster to `MB` per second, or to a rate such as 10MiB/s; 0 removes the limit")
+	f.BoolVar(&o.wait, "wait", false, "show the progress of the first copy, and return when it is complete")
+	o.addFlags(a, cmd)
+	cmd.MarkFlagsMutuallyExclusive("wait", "dry-run")
+	return usage.WithEffect(cmd, usage.ChangesCluster)
+}
+
+// parseChange returns the settings whose flags were given.
+func (o *startOptions) parseChange(cmd *cobra.Command) (change operation.MirrorChange, err error) {
+	given := cmd.Flags().Changed
+	if given("from") {
+		if o.from == "" {
+			return change, usage.Errorf("--from is empty; give the address of the source, for example kafka1:9092")
+		}
+		change.From = &o.from
+	}
+	if given("forward-writes") {
+		change.ForwardWrites = &o.forward
+	}
+	if given("topics") {
+		change.Topics = &o.topics
+	}
+	if given("groups") {
+		change.Groups = &o.groups
+	}
+	if given("rate") {
+		rate, err := parseRate(o.rate)
+		if err != nil {
+			return change, err
+		}
+		change.Rate = &rate
+	}
+	if err := checkPattern("--topics", o.topics); err != nil {
+		return change, err
+	}
+	return change, checkPattern("--groups", o.groups)
+}
+
+// parseRate returns the bytes per second of --rate. A number without a unit is in megabytes.
+func parseRate(text string) (int64, error) {
+	withUnit := text
+	if number, err := strconv.ParseFloat(text, 64); err == nil && number == 0 {
+		return 0, nil
+	} else if err == nil {
+		withUnit += "MB"
+	}
+	rate, err := kafkatext.ParseRate(withUnit, "B/s")
+	if err != nil || rate < 1 || rate >= math.MaxInt64 {
+		return 0, usage.Errorf("invalid --rate %s; use megabytes per second such as 50, a rate such as 10MiB/s, or 0 "+
+			"for no limit", text)
+	}
+	return int64(rate), nil
+}
+
+func (o *startOptions) run(a *output.App, s *session.Session, change operation.MirrorChange) error {
+	const action = "start the mirror"
+	plan, err := operate[operation.MirrorPlan](s, action, operation.StartMirror, false, change)
+	if err != nil {
+		return err
+	}
+	if !o.dryRun {
+		if len(plan.Adopted) > 0 {
+			consequence := fmt.Sprintf("%s will become read-only and follow %s", countAndList(plan.Adopted, "topic"),
+				plan.From)
+			if err := a.ConfirmAsWorded(o.yes, consequence, "mirror"); err != nil {
+				return err
+			}
+		}
+		seconds := plan.Seconds
+		if plan, err = operate[operation.MirrorPlan](s, action, operation.StartMirror, true, change); err != nil {
+			return err
+		}
+		// Only a dry run measures the speed of the source.
+		plan.Seconds = seconds
+	}
+	completeAdvice(s.Advice, plan.Problems)
+	if err := printResult(a, "mirror-start", plan, o.describe(s.Advice, plan)); err != nil || !o.wait {
+		return err
+	}
+	return awaitFirstCopy(a, s, plan.TopicCount)
+}
+
+func (o *startOptions) describe(scope advice.Scope, p operation.MirrorPlan) *report {
+	r := &report{}
+	verb := "mirroring"
+	if o.dryRun {
+		verb = "would mirror"
+	}
+	r.addf("%s %s (%s), %s, %s and %s from %s", verb, humanize.Count(p.TopicCount, "topic"),
+		humanize.Count(p.Partitions, "partition"), humanize.Count(p.GroupCount, "group"), humanize.Count(p.ACLs, "ACL"),
+		humanize.Count(p.Quotas, "quota"), p.From)
+	r.addSettings(p.MirrorSettings)
+	if len(p.Adopted) > 0 {
+		r.addf("adopted: %s, which the source has promoted", countAndList(p.Adopted, "topic"))
+	}
+	if p.Bytes < 0 {
+		r.addf("disk: unknown, because the source does not report the size of its partitions")
+	} else if p.Bytes > 0 || !p.Existed {
+		r.addf("disk: %s for one replica of the new topics, and %s on the node that gets the most",
+			humanize.Size(p.Bytes), humanize.Size(p.NodeBytes))
+	}
+	if p.Seconds >= 0 && p.Bytes > 0 {
+		r.addf("time: about %s for the first copy", humanize.Duration(float64(max(p.Seconds, 1))))
+	} else if p.Bytes != 0 {
+		r.addf("time: unknown")
+	}
+	r.addNotes(scope, p.Notes)
+	r.addProblems(p.Problems)
+	if o.dryRun {
+		r.addf("nothing was changed; to start, repeat the command without --dry-run")
+	} else if !o.wait {
+		r.addf("next: %s", scope.Command("mirror status"))
+	}
+	return r
+}
+
+// addSettings says what happens to writes, and adds the settings that differ from their defaults.
+func (r *report) addSettings(s operation.MirrorSettings) {
+	if s.ForwardWrites {
+		r.addf("writes to mirrored topics are forwarded to the source")
+	} else {
+		r.addf("writes to mirrored topics are rejected; --forward-writes passes them on to the source")
+	}
+	if s.Topics != "" {
+		r.addf("only topics that match %s", advice.Quote(s.Topics))
+	}
+	if s.Groups != "" {
+		r.addf("only groups that match %s", advice.Quote(s.Groups))
+	}
+	if s.Rate > 0 {
+		r.addf("limited to %s", kafkatext.FormatRate(float64(s.Rate), "B/s"))
+	}
+}
+
+// awaitFirstCopy prints the progress to standard error until the given number of topics has caught up, or cannot.
+func awaitFirstCopy(a *output.App, s *session.Session, topics int) error {
+	interval := progressLogInterval
+	if output.IsTerminal(a.Err) {
+		interval = 2 * time.Second
+	}
+	var printed time.Time
+	for ; ; time.Sleep(pollInterval) {
+		m, err := readStatus(s, operation.MirrorQuery{})
+		if err != nil {
+			return fmt.Errorf("%w; the link continues without this command", err)
+		}
+		failures := ofKinds(m.Problems, operation.LinkStopped, operation.PartitionStopped, operation.TopicNotCopied)
+		delays := ofKinds(m.Problems, operation.SourceFailing, operation.MirrorUnknown, operation.PartitionBehind)
+		isCopying := m.Progress != nil || len(delays) > 0
+		r := &report{}
+		switch {
+		case !m.Exists || m.Stopped:
+			return output.Errorf(output.ExitFailed, "the link was stopped before the first copy was complete")
+		case !isCopying && len(failures) > 0:
+			r.addProblems(failures)
+			if err := r.write(a.Err); err != nil {
+				return err
+			}
+			return output.Errorf(output.ExitFailed, "the first copy is incomplete")
+		case !isCopying && (len(m.TopicStates) >= topics || m.Complete):
+			r.addf("the first copy is complete")
+			r.addf("next: %s", s.Advice.Command("mirror status"))
+			return r.write(a.Err)
+		case time.Since(printed) < interval || (printed.IsZero() && m.Progress == nil):
+			if printed.IsZero() {
+				// The partitions have no state in the first moments of a link, which is not worth a report.
+				printed = time.Now()
+			}
+			continue
+		case m.Progress != nil:
+			r.addf("%s", kafkatext.CopyProgress(*m.Progress))
+			r.addProblems(ofKinds(delays, operation.SourceFailing))
+		default:
+			r.addf("waiting for the first copy: %d of %s exist here", len(m.TopicStates), humanize.Count(topics, "topic"))
+			r.addProblems(delays)
+		}
+		printed = time.Now()
+		if err := r.write(a.Err); err != nil {
+			return err
+		}
+	}
+}
+
+// ofKinds returns the problems that have one of the kinds.
+func ofKinds(problems []operation.MirrorProblem, kinds ...operation.MirrorProblemKind) []operation.MirrorProblem {
+	return slices.DeleteFunc(slices.Clone(problems), func(p operation.MirrorProblem) bool {
+		return !slices.Contains(kinds, p.Kind)
+	})
+}
