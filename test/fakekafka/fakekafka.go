@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/operation"
 )
 
 // Handler returns the response to a request. port is the broker's own. It is called concurrently.
@@ -46,6 +48,9 @@ func serve(conn net.Conn, port int32, respond Handler) {
 			return
 		}
 		request := kmsg.RequestForKey(int16(be.Uint16(frame)))
+		if be.Uint16(frame) == operation.Key {
+			request = &operation.Request{}
+		}
 		request.SetVersion(int16(be.Uint16(frame[2:])))
 		body := frame[10+be.Uint16(frame[8:]):] // after the client ID
 		reply := append(make([]byte, 4), frame[4:8]...)

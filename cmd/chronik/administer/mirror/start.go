@@ -234,7 +234,8 @@ func awaitFirstCopy(a *output.App, s *session.Session, topics int) error {
 			r.addf("%s", kafkatext.CopyProgress(*m.Progress))
 			r.addProblems(ofKinds(delays, operation.SourceFailing))
 		default:
-			r.addf("waiting for the first copy: %d of %s exist here", len(m.TopicStates), humanize.Count(topics, "topic"))
+			r.addf("waiting for the first copy: %d of %s exist here", len(m.TopicStates),
+				humanize.Count(topics, "topic"))
 			r.addProblems(delays)
 		}
 		printed = time.Now()

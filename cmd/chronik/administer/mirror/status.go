@@ -93,7 +93,8 @@ func compare(a *output.App, s *session.Session) (*operation.Comparison, error) {
 	var c operation.Comparison
 	for !c.Done {
 		var err error
-		if c, err = operate[operation.Comparison](s, "verify the mirror", operation.VerifyMirror, false, c); err != nil {
+		c, err = operate[operation.Comparison](s, "verify the mirror", operation.VerifyMirror, false, c)
+		if err != nil {
 			return nil, err
 		}
 		var bytes int64

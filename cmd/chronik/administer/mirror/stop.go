@@ -48,7 +48,8 @@ func stop(a *output.App, s *session.Session, o *changeOptions) error {
 				return err
 			}
 		}
-		if result, err = operate[operation.MirrorStopped](s, action, operation.StopMirror, true, struct{}{}); err != nil {
+		result, err = operate[operation.MirrorStopped](s, action, operation.StopMirror, true, struct{}{})
+		if err != nil {
 			return err
 		}
 		r.addf("stopped the link to %s", result.From)
