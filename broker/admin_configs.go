@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
 )
 
@@ -40,6 +41,9 @@ func (a *Admin) AlterConfigs(ctx context.Context, resource int8, name string, op
 		t, exists := meta.Image().Topics[name]
 		if !exists {
 			return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist", name)
+		}
+		if err := mirror.CheckConfigChange(t, ops); err != nil {
+			return err
 		}
 		command.Resource = &metapb.AlterConfigs_TopicId{TopicId: t.ID[:]}
 		sets, command.Deletes, err = meta.Config().AlterTopic(t.Configs, t.Internal, ops)

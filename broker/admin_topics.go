@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
 )
 
@@ -272,6 +273,10 @@ func (a *Admin) AutoCreate(ctx context.Context, name string) error {
 		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and is not created automatically",
 			name)
 	}
+	if a.meta.Image().Link.CopiesTopic(name) {
+		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist, and is not created automatically "+
+			"because the mirror would copy it from the source", name)
+	}
 	if !a.meta.Config().AutoCreateTopics() {
 		return node.Errorf(kerr.UnknownTopicOrPartition, "topic %q does not exist and auto.create.topics.enable is false",
 			name)
@@ -369,6 +374,9 @@ func (a *Admin) CreatePartitions(
 	if t.Internal {
 		return node.Errorf(kerr.InvalidTopicException,
 			"the partition count of %s cannot change, because it determines the coordinators", topic)
+	}
+	if err := mirror.CheckNewPartitions(t); err != nil {
+		return err
 	}
 	current := int32(len(t.Partitions))
 	added := count - current

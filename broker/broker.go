@@ -25,6 +25,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/reconciler"
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -92,6 +93,7 @@ type Broker struct {
 	monitor      *cleaner.Monitor
 	restorer     *restorer.Restorer
 	archiver     *archiver.Archiver // nil if the node has no archive
+	mirror       *mirror.Mirror
 
 	lagMeter lag.Meter
 
@@ -171,7 +173,11 @@ func newBroker(o Options, dir *datadir.Dir, archiveStore store.Store, started ti
 	b.offline = resync.NewOfflineLogs(p)
 	b.resyncer = resync.New(p, b.registrar, b.replication, b.offline)
 	b.reconciler = reconciler.New(p, b.replication, b.coordinators, b.offline)
-	b.cleaner = cleaner.New(p, b.clock, b.txns)
+	b.mirror = mirror.New(p, mirror.Options{
+		Leaders: b.leaders, Coordinators: b.coordinators, ObserveAppend: b.registrar.ObserveAppend,
+		EnsureOffsetsTopic: func(ctx context.Context) error { return b.EnsureOffsetsTopic(ctx) },
+	})
+	b.cleaner = cleaner.New(p, b.clock, b.txns, b.mirror.CompactionLimit)
 	b.monitor = cleaner.NewMonitor(p, b.leaders, b.clock, b.txns)
 	if archiveStore != nil {
 		b.archiver = b.newArchiver(archiveStore, o.Archive.Timing)
@@ -242,6 +248,7 @@ func (b *Broker) startBackground() {
 		b.restorer.Run,
 		b.runArchiver,
 		b.trash.Run,
+		b.mirror.Run,
 		b.txns.RunFedTransactionAborts,
 	} {
 		b.background.Go(run)

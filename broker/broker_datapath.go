@@ -76,6 +76,12 @@ type AppendOptions struct {
 // otherwise after the fsync. The error is an *Error. The caller may reuse records when Append returns. If too few
 // replicas are in sync, an append with acks=all is rejected before anything is written.
 func (b *Broker) Append(l serving.LeaderLog, records []byte, o AppendOptions, done func(partition.Appended, error)) {
+	if l.IsLinked {
+		var isTaken bool
+		if l, isTaken = b.mirror.Intercept(l, records, o.FirstSequence, done); isTaken {
+			return
+		}
+	}
 	// All admission checks run before the log assigns offsets, so a client can retry after these errors without
 	// creating duplicates.
 	err := b.space.Admit(len(records))
@@ -109,6 +115,11 @@ func (b *Broker) DeleteRecords(ctx context.Context, l serving.LeaderLog, upTo in
 	if l.Config().Internal {
 		done(-1,
 			node.Errorf(kerr.InvalidTopicException, "records of the internal partition %s cannot be deleted", l.Name()))
+		return
+	}
+	if l.Config().Fed {
+		done(-1, node.Errorf(kerr.PolicyViolation, "%s is mirrored: delete the records on the source, and this "+
+			"cluster follows", l.Name()))
 		return
 	}
 	if !l.Config().Delete {

@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/datadir"
 )
 
@@ -42,6 +43,9 @@ func (b *Broker) Config() *config.Config { return b.meta.Config() }
 
 // Controller returns the node ID of the active controller.
 func (b *Broker) Controller() int32 { return b.meta.Controller() }
+
+// MirrorNode returns what this node contributes to the link to another cluster, or nil if there is none.
+func (b *Broker) MirrorNode() *operation.MirrorNode { return b.mirror.Summary() }
 
 // Quorum describes the controller quorum.
 func (b *Broker) Quorum(ctx context.Context) (node.Quorum, error) { return b.meta.Quorum(ctx) }

@@ -30,6 +30,12 @@ func (b *Broker) operationHandlers() map[string]operationHandler {
 		operation.RestoreStatus:   typedOperation(b.restoreStatus),
 		operation.FinishRestore:   typedOperation(b.finishRestore),
 		operation.CancelRestore:   typedOperation(b.cancelRestore),
+		operation.StartMirror:     typedOperation(b.mirror.Start),
+		operation.MirrorStatus:    typedOperation(b.mirror.Status),
+		operation.VerifyMirror:    typedOperation(b.mirror.Verify),
+		operation.PromoteMirror:   typedOperation(b.mirror.Promote),
+		operation.RevertMirror:    typedOperation(b.mirror.Revert),
+		operation.StopMirror:      typedOperation(b.mirror.Stop),
 	}
 }
 
@@ -57,13 +63,25 @@ func (b *Broker) Operate(ctx context.Context, req *operation.Request) ([]byte, e
 	if err := b.AwaitCurrentMetadata(ctx); err != nil {
 		return nil, err
 	}
-	if b.Image().Features[metadata.BackupVersion] == 0 && req.Name != operation.PreviewDeletion {
+	if feature := requiredFeature(req.Name); feature != "" && b.Image().Features[feature] == 0 {
 		return nil, node.Errorf(kerr.InvalidRequest, "the feature %s is not finalized: upgrade all nodes, "+
-			"then run %s", metadata.BackupVersion, finalizeStep)
+			"then run %s", feature, finalizeStep)
 	}
 	result, err := handler(ctx, req.Arguments, req.Apply)
 	if err != nil {
 		return nil, node.AsError(err)
 	}
 	return json.Marshal(result)
+}
+
+// requiredFeature returns the feature that must be finalized for an operation, or "".
+func requiredFeature(name string) string {
+	switch name {
+	case operation.StartMirror:
+		return metadata.MirrorVersion
+	case operation.PreviewDeletion, operation.MirrorStatus, operation.VerifyMirror, operation.PromoteMirror,
+		operation.RevertMirror, operation.StopMirror:
+		return ""
+	}
+	return metadata.BackupVersion
 }

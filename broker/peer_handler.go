@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
+	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
 )
 
@@ -27,6 +28,7 @@ type peerHandler struct {
 	txns        *txnrouter.Router
 	backlogs    func(*peerpb.BacklogsRequest) *peerpb.BacklogsResponse
 	archiver    *archiver.Archiver // may be nil
+	mirror      *mirror.Mirror
 }
 
 func (h *peerHandler) Step(from peer.Node, m *raftpb.Message) {
@@ -78,4 +80,9 @@ func (h *peerHandler) Backlogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsRespon
 // Archive handles a call of another node's archiver.
 func (h *peerHandler) Archive(ctx context.Context, request []byte) ([]byte, error) {
 	return h.archiver.Handle(ctx, request)
+}
+
+// Mirror handles a call of another node's mirror.
+func (h *peerHandler) Mirror(ctx context.Context, request []byte) ([]byte, error) {
+	return h.mirror.Handle(ctx, request)
 }

@@ -25,10 +25,12 @@ type Cleaner struct {
 	clock   *guard.Clock
 	txns    *txnrouter.Router
 	events  *cleanerEvents
+	// limit returns partition.CompactOptions.Limit for a log.
+	limit func(*partition.Log) *int64
 }
 
-// New creates the cleaner of a node.
-func New(p *node.Parts, clock *guard.Clock, txns *txnrouter.Router) *Cleaner {
+// New creates the cleaner of a node. limit returns the offset from which a log must not be compacted, or nil.
+func New(p *node.Parts, clock *guard.Clock, txns *txnrouter.Router, limit func(*partition.Log) *int64) *Cleaner {
 	return &Cleaner{
 		Env:     p.Env,
 		life:    p.Life,
@@ -39,6 +41,7 @@ func New(p *node.Parts, clock *guard.Clock, txns *txnrouter.Router) *Cleaner {
 		storage: p.Storage,
 		clock:   clock,
 		txns:    txns,
+		limit:   limit,
 		events:  newCleanerEvents(p.Logger),
 	}
 }
@@ -107,7 +110,7 @@ func (c *Cleaner) CompactionRound(nowMs int64, previous map[*partition.Log]strin
 	for _, l := range logs {
 		began := time.Now()
 		err := l.Compact(partition.CompactOptions{
-			Now: nowMs, KeyTableBytes: c.meta.Config().CleanerDedupeBytes(), Pace: throttle.wait,
+			Now: nowMs, KeyTableBytes: c.meta.Config().CleanerDedupeBytes(), Pace: throttle.wait, Limit: c.limit(l),
 			Done: func(r partition.CompactResult) { c.events.recordCompaction(l, r, time.Since(began)) },
 		})
 		// A shutdown interrupts compaction through the throttle, which is not a failure of the log.

@@ -139,7 +139,8 @@ func (m *Monitor) scanTransactions(force bool) {
 	now := time.Now()
 	current := map[OldestTxn]*txnLookup{}
 	for _, l := range m.logs.OpenLogs() {
-		if st := l.Status(); st.LastStable < st.HighWatermark && m.serves(l) {
+		// The transactions in a fed log belong to the coordinators of another cluster.
+		if st := l.Status(); st.LastStable < st.HighWatermark && !l.Config().Fed && m.serves(l) {
 			t := OldestTxn{l, st.LastStable}
 			if current[t] = m.lookups[t]; current[t] == nil {
 				current[t] = &txnLookup{firstSeen: now, due: now.Add(monitorInterval / 2)}

@@ -29,6 +29,7 @@ const (
 	NodeDown            Kind = "node_down"            // fenced or unregistered nodes
 	NodeUnreachable     Kind = "node_unreachable"     // always 1
 	ArchiveStopped      Kind = "archive_stopped"      // always 1
+	MirrorStopped       Kind = "mirror_stopped"       // partitions that the node leads, and topics that are not copied
 	NodeNotReady        Kind = "node_not_ready"       // always 1
 	StateUnknown        Kind = "state_unknown"        // always 1
 	UnderReplicated     Kind = "under_replicated"     // partitions with a replica that is down or outside the ISR
@@ -40,6 +41,8 @@ const (
 	DiskSlow            Kind = "disk_slow"            // always 1
 	ArchiveFailing      Kind = "archive_failing"      // always 1
 	ArchiveDamaged      Kind = "archive_damaged"      // objects of the archive
+	MirrorFailing       Kind = "mirror_failing"       // always 1
+	MirrorLagging       Kind = "mirror_lagging"       // partitions that the node leads, or 1 for its group offsets
 	ClockPaused         Kind = "clock_paused"         // always 1
 	TransactionOpen     Kind = "transaction_open"     // always 1
 	RetentionBlocked    Kind = "retention_blocked"    // partitions that the node leads
@@ -87,6 +90,7 @@ var kindRules = []kindRule{
 	{NodeDown, Critical, Degraded, needsQuorum},
 	{NodeUnreachable, Critical, Degraded, needsQuorum},
 	{ArchiveStopped, Critical, Degraded, reported},
+	{MirrorStopped, Critical, Degraded, reported},
 	{NodeNotReady, Warning, Degraded, 0},
 	{StateUnknown, Warning, Degraded, 0},
 	{UnderReplicated, Warning, Degraded, needsQuorum},
@@ -98,6 +102,8 @@ var kindRules = []kindRule{
 	{DiskSlow, Warning, Healthy, reported},
 	{ArchiveFailing, Warning, Healthy, reported},
 	{ArchiveDamaged, Warning, Healthy, reported},
+	{MirrorFailing, Warning, Degraded, reported},
+	{MirrorLagging, Warning, Healthy, reported},
 	{ClockPaused, Warning, Healthy, 0},
 	{TransactionOpen, Warning, Healthy, reported},
 	{RetentionBlocked, Warning, Healthy, reported},

@@ -243,8 +243,9 @@ func indexByName(keys []*Key) map[string]*Key {
 }
 
 var (
-	brokerKeys = indexByName(slices.Concat(brokerSchema, securitySchema, reassignmentSchema, archiveSchema))
-	topicKeys  = indexByName(topicSchema)
+	brokerKeys = indexByName(
+		slices.Concat(brokerSchema, securitySchema, reassignmentSchema, archiveSchema, mirrorSchema))
+	topicKeys = indexByName(topicSchema)
 )
 
 // BrokerKeys returns the schema of the broker keys, sorted by name.

@@ -57,7 +57,7 @@ func (c *Coordinator) ConsumerGroupHeartbeat(
 		return
 	}
 	heartbeat := heartbeatRequestOf(client, req)
-	c.runOnGroup(req.Group, func(s *groupShard) {
+	c.runOnAdmittedGroup(req.Group, func(s *groupShard) {
 		joins := req.MemberEpoch == 0
 		// A join would upgrade the classic group. The group's state is not final while its metadata is being written,
 		// so the heartbeat is repeated after that write.

@@ -82,11 +82,14 @@ type Options struct {
 	UndeleteMs func() int64
 	// InTrash reports whether a topic was deleted and can be undeleted. nil means that there is no trash.
 	InTrash func(id [16]byte) bool
-	// IsRecentlyRevealed reports whether the offsets of a topic must not expire, because it has just been undeleted or
-	// restored. nil means never.
-	IsRecentlyRevealed func(topic string, nowMs int64) bool
-	// IsTakenOver reports whether the cluster continues another one, after a restore or an import. nil means no.
+	// KeepsOffsets reports whether the offsets of a topic must not expire, because it is mirrored or has just been
+	// undeleted or restored. nil means never.
+	KeepsOffsets func(topic string, nowMs int64) bool
+	// IsTakenOver reports whether the cluster continues another by a restore, an import or a mirror. nil means no.
 	IsTakenOver func() bool
+	// AdmitGroup reports whether clients may join a group or commit its offsets, which they may not while it still
+	// belongs to another cluster. It must not block. nil admits all groups.
+	AdmitGroup func(name string, hasMembers bool) bool
 }
 
 // Client identifies the sender of a request, for member IDs and group descriptions.

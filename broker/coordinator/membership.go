@@ -59,7 +59,7 @@ func (c *Coordinator) JoinGroup(client Client, req *kmsg.JoinGroupRequest, done 
 		s.joins[r.Token] = reply
 		s.applyEffects(e, e.Join(c.now(), r))
 	}
-	c.runOnGroup(req.Group, join, reject)
+	c.runOnAdmittedGroup(req.Group, join, reject)
 }
 
 func (s *groupShard) nextToken() group.Token {

@@ -36,7 +36,7 @@ func (c *Coordinator) OffsetCommit(req *kmsg.OffsetCommitRequest, done func(*kms
 		}
 		done(resp)
 	}
-	c.runOnGroup(req.Group, func(s *groupShard) {
+	c.runOnAdmittedGroup(req.Group, func(s *groupShard) {
 		e, code := s.groupForCommit(req, offsets)
 		if code != group.None {
 			reply(code)

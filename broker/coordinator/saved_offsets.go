@@ -186,7 +186,7 @@ func (s *groupShard) withoutUndeleted(name string, expired []group.Partition, no
 		return nil
 	}
 	return slices.DeleteFunc(expired, func(p group.Partition) bool {
-		return s.c.opts.IsRecentlyRevealed != nil && s.c.opts.IsRecentlyRevealed(p.Topic, now)
+		return s.c.opts.KeepsOffsets != nil && s.c.opts.KeepsOffsets(p.Topic, now)
 	})
 }
 

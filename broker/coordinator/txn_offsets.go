@@ -119,7 +119,7 @@ func (c *Coordinator) TxnOffsetCommit(
 		return
 	}
 	inTxn := txnContext{txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, verifiedAt}
-	c.runOnGroup(req.Group, func(s *groupShard) { s.commitTxnOffsets(plain, offsets, inTxn, reply) }, reply)
+	c.runOnAdmittedGroup(req.Group, func(s *groupShard) { s.commitTxnOffsets(plain, offsets, inTxn, reply) }, reply)
 }
 
 // commitTxnOffsets validates the member and writes the offsets of a transaction.

@@ -294,6 +294,11 @@ func (f *fetcher) resolveLog(p *fetchPartition, r *fetchResult) {
 		return
 	}
 	r.refreshOffsets(f.readCommitted)
+	// A consumer that has come from the source of a mirror may be ahead of the copy. It waits for the records, because
+	// either error below would make it change its position.
+	if l.IsLinked && p.offset > r.log.LogEnd() && r.log.Config().Fed {
+		return
+	}
 	// Check for divergence before the offset range, so that a client that has read truncated records learns where to
 	// continue (KIP-595).
 	if p.fetchedEpoch >= 0 {

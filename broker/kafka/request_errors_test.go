@@ -56,12 +56,12 @@ func TestDenialNamesPrincipal(t *testing.T) {
 		!log.has("api=Produce operation=Write resource=Topic:t") || log.has("request failed") {
 		t.Errorf("log:\n%s", log.text.String())
 	}
-	query := withVersion(NewPrincipalQuery(), 3)
+	query := withVersion(operation.NewPrincipalQuery(), 3)
 	query.ClientSoftwareName, query.ClientSoftwareVersion = "test", "1"
-	if got := ParsePrincipal(roundTrip[*kmsg.ApiVersionsResponse](reader, query)); got != "User:reader" {
+	if got := operation.ParsePrincipal(roundTrip[*kmsg.ApiVersionsResponse](reader, query)); got != "User:reader" {
 		t.Errorf("the node reports the principal %q", got)
 	}
-	if got := ParsePrincipal(roundTrip[*kmsg.ApiVersionsResponse](n.dial(), query)); got != "" {
+	if got := operation.ParsePrincipal(roundTrip[*kmsg.ApiVersionsResponse](n.dial(), query)); got != "" {
 		t.Errorf("before authentication, the node reports the principal %q", got)
 	}
 }

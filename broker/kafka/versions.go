@@ -24,7 +24,7 @@ func apiVersions(ca *call, req *kmsg.ApiVersionsRequest) kmsg.Response {
 		ca.conn.software = clipName(req.ClientSoftwareName + " " + req.ClientSoftwareVersion)
 	}
 	ca.countClientRequest()
-	ca.conn.attachPrincipal(req, resp)
+	operation.AttachPrincipal(req, resp, ca.conn.principal())
 	for key := int16(0); key <= maxKey; key++ {
 		if a := ca.conn.server.apis[key]; a != nil {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{

@@ -17,12 +17,14 @@ type Feature struct {
 // Features lists the features that this release supports, sorted by name.
 var Features = []Feature{
 	{Name: BackupVersion, Max: 1, Format: metapb.BackupFormat},
+	{Name: MirrorVersion, Max: 1, Format: metapb.MirrorFormat},
 	{Name: GroupVersion, Max: 1, Format: metapb.FeatureFormat},
 	{Name: TransactionVersion, Max: 2, Format: metapb.FeatureFormat},
 }
 
 const (
 	BackupVersion      = "chronik.backup.version" // level 1 enables the archive, restore and undelete
+	MirrorVersion      = "chronik.mirror.version" // level 1 enables the mirror
 	GroupVersion       = "group.version"          // level 1 enables the consumer protocol (KIP-848)
 	TransactionVersion = "transaction.version"    // level 1 enables transactions; level 2 the requests of KIP-890
 )

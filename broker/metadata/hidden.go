@@ -85,6 +85,8 @@ func (e *edit) moveToTrash(c *metapb.HideTopic) (*Topic, *Error) {
 		return nil, err
 	case t.Hidden != nil:
 		return nil, newError(metapb.Verdict_UNKNOWN_TOPIC, "no visible topic has the id %x", t.ID)
+	case t.Mirror.IsFed():
+		return nil, newError(metapb.Verdict_CONFLICT, "topic '%s' is mirrored, so the trash cannot keep it", t.Name)
 	case c.KeepMs <= 0:
 		return nil, newError(metapb.Verdict_INVALID_COMMAND, "the trash cannot keep a topic for %d ms", c.KeepMs)
 	}
@@ -94,7 +96,7 @@ func (e *edit) moveToTrash(c *metapb.HideTopic) (*Topic, *Error) {
 	}
 	e.PeakPartitions = max(e.PeakPartitions, visible)
 	hidden := *t
-	hidden.Name = HiddenName(t.Name, t.ID)
+	hidden.Name, hidden.Mirror = HiddenName(t.Name, t.ID), nil
 	hidden.Hidden = &Hidden{Name: t.Name, Index: e.index, TimeMS: e.timeMS, KeepMS: c.KeepMs}
 	e.cloneTopics()
 	e.removeTopic(t)

@@ -46,6 +46,7 @@ type Image struct {
 	TakeoverMS     int64                              // when the cluster was taken over from another one, or 0
 	InitialFormat  uint32                             // the format at bootstrap; 0 if it was older than 5
 	PeakPartitions int                                // the most visible partitions at any HideTopic
+	Link           *Link                              // to the cluster that this one mirrors, or nil
 }
 
 // LiveBrokers returns the number of brokers that are not fenced.
@@ -78,6 +79,7 @@ type Topic struct {
 	Partitions []Partition       // indexed by partition number; never empty
 	Hidden     *Hidden           // nil if clients can see the topic
 	Feed       *Feed             // set while the replicas are being filled from an archive
+	Mirror     *TopicMirror      // set while the topic belongs to the link
 	FedBelow   int32             // batches of lower leader epochs were written by another cluster
 	RevealedMS int64             // when the topic was last undeleted or restored, or 0
 }
@@ -336,7 +338,7 @@ func (e *edit) apply(c *metapb.Command) Result {
 		e.minISR = b.TakeOver.MinIsr
 		return e.takeOver(b.TakeOver)
 	}
-	return rejectedResult(metapb.Verdict_INVALID_COMMAND, "metadata command of unknown kind %T", c.Body)
+	return e.applyMirrorCommand(c)
 }
 
 // setTopic replaces or adds a topic.
@@ -377,6 +379,10 @@ func (e *edit) initCluster(c *metapb.InitCluster) Result {
 	}
 	if e.ClusterID == "" && e.Format >= metapb.BackupFormat {
 		e.InitialFormat = e.Format
+	}
+	// Producers that move in from Apache Kafka keep their IDs, which are small.
+	if e.ClusterID == "" && e.Format >= metapb.MirrorFormat {
+		e.skipProducerIDs()
 	}
 	e.ClusterID = c.ClusterId
 	return Result{}

@@ -54,6 +54,9 @@ func newCommand(body proto.Message) (*metapb.Command, error) {
 		if b.Hidden || b.Feed != nil {
 			c.Format = metapb.BackupFormat
 		}
+		if b.MirrorEpoch != 0 {
+			c.Format = metapb.MirrorFormat
+		}
 	case *metapb.DeleteTopic:
 		c.Body = &metapb.Command_DeleteTopic{DeleteTopic: b}
 		if b.HiddenIndex != 0 {
@@ -116,7 +119,7 @@ func newCommand(body proto.Message) (*metapb.Command, error) {
 	case *metapb.AddArchiveGaps:
 		c.Format, c.Body = metapb.BackupFormat, &metapb.Command_AddArchiveGaps{AddArchiveGaps: b}
 	default:
-		return nil, fmt.Errorf("encode metadata command: %T is not a command", body)
+		return newMirrorCommand(body)
 	}
 	return c, nil
 }

@@ -63,7 +63,8 @@ func (e *edit) recoverGroup(c *metapb.RecoverGroup) Result {
 		}
 		return p
 	})
-	e.Recovery, e.NextProducerID = next, max(e.NextProducerID, e.timeMS*idsPerMilli)
+	e.Recovery = next
+	e.skipProducerIDs()
 	return Result{Err: asError(err)}
 }
 
@@ -82,3 +83,6 @@ func decodeRecovery(p *metapb.Recovery) *Recovery {
 	id, _ := id16(p.Id)
 	return &Recovery{Epoch: p.Epoch, ID: id, TimeMS: p.TimeMs, Dead: p.Dead}
 }
+
+// skipProducerIDs continues with the producer IDs that belong to the time of the command; see idsPerMilli.
+func (e *edit) skipProducerIDs() { e.NextProducerID = max(e.NextProducerID, e.timeMS*idsPerMilli) }

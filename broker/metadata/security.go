@@ -3,8 +3,10 @@ package metadata
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/metadata/metapb"
@@ -17,6 +19,10 @@ const (
 	maxQuotas      = 100_000 // entities
 	maxSecret      = 256     // bytes of a salt or key
 )
+
+// UnlimitedQuota replaces an infinite quota of Apache Kafka, which exempts its entity from a default and so cannot be
+// left out.
+const UnlimitedQuota = 1 << 53
 
 // Mechanism is a SCRAM mechanism. The values are Kafka's.
 type Mechanism uint8
@@ -48,6 +54,19 @@ type QuotaName struct {
 
 // QuotaEntity is what a quota applies to: a user, a client ID, both, or an IP address.
 type QuotaEntity struct{ User, Client, IP QuotaName }
+
+// String describes the entity for a message.
+func (q QuotaEntity) String() string {
+	var parts []string
+	for i, name := range []QuotaName{q.User, q.Client, q.IP} {
+		if kind := []string{"user", "client", "address"}[i]; name.Default {
+			parts = append(parts, "the default "+kind)
+		} else if name.IsSet {
+			parts = append(parts, fmt.Sprintf("%s %.200q", kind, name.Name))
+		}
+	}
+	return cmp.Or(strings.Join(parts, " and "), "an unknown kind of entity")
+}
 
 func (e *edit) changeACLs(c *metapb.ChangeAcls) Result {
 	for _, a := range c.Adds {

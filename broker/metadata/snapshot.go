@@ -131,7 +131,7 @@ func (im *Image) Encode() *metapb.Snapshot {
 		})
 	}
 	encodeSecurity(im, p)
-	p.Archive = encodeArchive(im.Archive)
+	p.Archive, p.Link = encodeArchive(im.Archive), encodeLink(im.Link)
 	return p
 }
 
@@ -148,7 +148,7 @@ func encodeTopic(t *Topic) *metapb.Topic {
 	p := &metapb.Topic{
 		Id: t.ID[:], Name: t.Name, Index: t.Index, Internal: t.Internal, Configs: EncodeConfigs(t.Configs),
 		Feed: encodeFeed(t.Feed), FedBelow: uint32(t.FedBelow),
-		Hidden: encodeHidden(t.Hidden), RevealedMs: t.RevealedMS,
+		Hidden: encodeHidden(t.Hidden), RevealedMs: t.RevealedMS, Mirror: encodeTopicMirror(t.Mirror),
 	}
 	for _, q := range t.Partitions {
 		p.Partitions = append(p.Partitions, &metapb.Partition{Index: q.Index, Leader: q.Leader,
@@ -190,6 +190,7 @@ func (s *State) decode(p *metapb.Snapshot) error {
 	im.Format, im.Index, im.ClusterID, im.NextProducerID = p.Format, p.Index, p.ClusterId, p.NextProducerId
 	im.Recovery, im.Archive = decodeRecovery(p.Recovery), decodeArchive(p.Archive)
 	im.Restore, im.TakeoverMS = decodeClusterRestore(p.Restore), p.TakeoverMs
+	im.Link = decodeLink(p.Link)
 	im.InitialFormat, im.PeakPartitions = p.InitialFormat, int(p.PeakPartitions)
 	for _, t := range p.Topics {
 		d, err := decodeTopic(t)
@@ -235,13 +236,13 @@ func (s *State) decode(p *metapb.Snapshot) error {
 		im.Brokers[b.NodeId] = d
 	}
 	for _, c := range p.BrokerConfigs {
-		im.BrokerConfigs[c.NodeId] = decodeConfigs(c.Configs)
+		im.BrokerConfigs[c.NodeId] = DecodeConfigs(c.Configs)
 	}
 	for _, f := range p.Features {
 		im.Features[f.Name] = int16(f.Level)
 	}
 	for _, g := range p.GroupConfigs {
-		im.GroupConfigs[g.Group] = decodeConfigs(g.Configs)
+		im.GroupConfigs[g.Group] = DecodeConfigs(g.Configs)
 	}
 	if err := decodeSecurity(im, p); err != nil {
 		return err
@@ -249,7 +250,8 @@ func (s *State) decode(p *metapb.Snapshot) error {
 	return s.decodeProposers(p.Proposers)
 }
 
-func decodeConfigs(list []*metapb.Config) map[string]string {
+// DecodeConfigs is the inverse of EncodeConfigs.
+func DecodeConfigs(list []*metapb.Config) map[string]string {
 	m := make(map[string]string, len(list))
 	for _, c := range list {
 		m[c.Key] = c.Value
@@ -263,8 +265,8 @@ func decodeTopic(t *metapb.Topic) (*Topic, error) {
 		return nil, fmt.Errorf("topic %q has no id or no partition", t.Name)
 	}
 	d := &Topic{
-		Name: t.Name, ID: id, Index: t.Index, Internal: t.Internal, Configs: decodeConfigs(t.Configs),
-		Feed: decodeFeed(t.Feed), FedBelow: int32(t.FedBelow),
+		Name: t.Name, ID: id, Index: t.Index, Internal: t.Internal, Configs: DecodeConfigs(t.Configs),
+		Feed: decodeFeed(t.Feed), FedBelow: int32(t.FedBelow), Mirror: decodeTopicMirror(t.Mirror),
 		Partitions: make([]Partition, len(t.Partitions)), Hidden: decodeHidden(t.Hidden), RevealedMS: t.RevealedMs,
 	}
 	for i, q := range t.Partitions {

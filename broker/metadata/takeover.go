@@ -140,7 +140,8 @@ func (e *edit) takeOver(c *metapb.TakeOver) Result {
 	}
 	if c.Cluster {
 		// The source may have allocated producer IDs that its last known metadata does not show.
-		e.NextProducerID = max(e.NextProducerID, c.NextProducerId, e.timeMS*idsPerMilli)
+		e.NextProducerID = max(e.NextProducerID, c.NextProducerId)
+		e.skipProducerIDs()
 		e.Restore, e.TakeoverMS = nil, e.timeMS
 	}
 	return Result{}

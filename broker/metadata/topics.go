@@ -119,6 +119,11 @@ func (e *edit) createTopic(c *metapb.CreateTopic) Result {
 	if err := t.beginFeed(c.Feed); err != nil {
 		return Result{Err: err}
 	}
+	if c.MirrorEpoch != 0 {
+		if err := e.beginMirror(t, c.MirrorEpoch); err != nil {
+			return Result{Err: err}
+		}
+	}
 	if c.Hidden {
 		t.Name = HiddenName(c.Name, id)
 		t.Hidden = &Hidden{Name: c.Name, Restoring: true, Index: e.index, TimeMS: e.timeMS}
@@ -167,6 +172,7 @@ func (e *edit) deleteTopic(c *metapb.DeleteTopic) Result {
 	}
 	e.cloneTopics()
 	e.removeTopic(t)
+	e.removeUnusedLink()
 	e.Deleted = maps.Clone(e.Deleted)
 	d := &DeletedTopic{Name: t.Name, ID: t.ID, Created: t.Index, Index: e.index, Partitions: int32(len(t.Partitions))}
 	for _, p := range t.Partitions {
@@ -210,6 +216,11 @@ func (e *edit) createPartitions(c *metapb.CreatePartitions) Result {
 	parts, err := e.newPartitions(c.Partitions, len(t.Partitions[0].targetReplicas()))
 	if err != nil {
 		return Result{Err: err}
+	}
+	if t.Mirror != nil {
+		for i := range parts {
+			parts[i].LeaderEpoch = t.FedBelow
+		}
 	}
 	grown := *t
 	grown.Partitions = slices.Concat(t.Partitions, parts)

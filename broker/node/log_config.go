@@ -12,7 +12,7 @@ import (
 // set if any partition has several replicas; the reconciler corrects it for each log.
 func LogConfigOf(node *config.Config, t *metadata.Topic) logstate.Config {
 	cfg := logstate.NewConfig(node.Topic(t.Configs), t.Internal, t.IsReplicated() && t.Feed == nil)
-	cfg.Fed, cfg.FedBelow = t.Feed != nil, t.FedBelow
+	cfg.Fed, cfg.FedBelow = t.Feed != nil || t.Mirror.IsFed(), t.FedBelow
 	return cfg
 }
 

@@ -179,7 +179,7 @@ func (r *Reconciler) openTopic(t *metadata.Topic) error {
 	for i, p := range t.Partitions {
 		index := int32(i)
 		cfg := node.WithSegmentJitter(topicCfg, jitterMs, t.ID, index)
-		cfg.Replicated = len(p.Replicas) > 1 && !cfg.Fed
+		cfg.Replicated = len(p.Replicas) > 1 && t.Feed == nil
 		cfg.BulkWrites = r.Meta.Config().BypassesWAL(len(p.Replicas) > 1)
 		id := ident.TopicPartition{TopicID: t.ID, Partition: index}
 		entry := r.logs.Entry(id)
@@ -198,7 +198,7 @@ func (r *Reconciler) openTopic(t *metadata.Topic) error {
 		} else if l.Config() != cfg {
 			l.SetConfig(cfg)
 		}
-		if !cfg.Replicated && !cfg.Fed && p.Leader == r.NodeID && l.LeaderEpoch() < p.LeaderEpoch {
+		if !cfg.Replicated && t.Feed == nil && p.Leader == r.NodeID && l.LeaderEpoch() < p.LeaderEpoch {
 			l.BeginEpoch(p.LeaderEpoch)
 		}
 	}

@@ -71,14 +71,8 @@ const (
 func (im *importer) normalizePolicies() {
 	for _, settings := range im.cluster.Configs {
 		for _, key := range []string{policyKey, defaultPolicyKey} {
-			var items []string
-			for item := range strings.SplitSeq(settings[key], ",") {
-				if item = strings.TrimSpace(item); !slices.Contains(items, item) {
-					items = append(items, item)
-				}
-			}
-			if _, isSet := settings[key]; isSet {
-				settings[key] = strings.Join(items, ",")
+			if policy, isSet := settings[key]; isSet {
+				settings[key] = config.NormalizePolicy(policy)
 			}
 		}
 	}
@@ -91,7 +85,7 @@ func (im *importer) keepCleanupPolicy(t *metadata.Topic, partitions int) {
 		policy, known = im.cluster.Configs[kraft.Resource{Kind: kraft.BrokerResource}][defaultPolicyKey]
 	}
 	if known && policy == "" {
-		maps.Copy(t.Configs, map[string]string{policyKey: "delete", "retention.ms": "-1", "retention.bytes": "-1"})
+		maps.Copy(t.Configs, config.KeepEverything())
 		im.note("topic %s has an empty cleanup.policy, with which Kafka keeps everything; it gets unlimited retention",
 			t.Name)
 	}
@@ -208,42 +202,28 @@ func (im *importer) importSettings() error {
 	return nil
 }
 
-// unlimitedQuota replaces an infinite quota, which exempts its entity from a default and so cannot be left out.
-const unlimitedQuota = 1 << 53
-
 func (im *importer) importQuotas() {
 	noted := len(im.report.Notes)
 	var quotas []*metapb.QuotaChange
+	names := map[*metapb.QuotaChange]string{}
 	for entity, values := range im.cluster.quotasByEntity() {
 		change := &metapb.QuotaChange{Entity: entity.Encode()}
 		for key, value := range values {
 			if math.IsInf(value, 1) {
-				value = unlimitedQuota
-				im.note("the infinite %s of %s becomes %.0f", key, describeEntity(change.Entity), value)
+				value = metadata.UnlimitedQuota
+				im.note("the infinite %s of %s becomes %.0f", key, entity, value)
 			} else if math.IsNaN(value) || math.IsInf(value, -1) {
-				im.note("the %s of %s is left out: it is %v", key, describeEntity(change.Entity), value)
+				im.note("the %s of %s is left out: it is %v", key, entity, value)
 				continue
 			}
 			change.Sets = append(change.Sets, &metapb.QuotaValue{Key: key, Value: value})
 		}
 		if len(change.Sets) > 0 {
-			quotas = append(quotas, change)
+			quotas, names[change] = append(quotas, change), entity.String()
 		}
 	}
 	slices.Sort(im.report.Notes[noted:])
 	im.report.Quotas = len(applyAccepted(im, quotas,
 		func(all []*metapb.QuotaChange) proto.Message { return &metapb.ChangeQuotas{Entities: all} },
-		func(q *metapb.QuotaChange) string { return "the quota of " + describeEntity(q.Entity) }))
-}
-
-func describeEntity(e *metapb.QuotaEntity) string {
-	var parts []string
-	for i, name := range []*metapb.QuotaName{e.User, e.Client, e.Ip} {
-		if kind := []string{"user", "client", "address"}[i]; name.GetDefault() {
-			parts = append(parts, "the default "+kind)
-		} else if name != nil {
-			parts = append(parts, fmt.Sprintf("%s %.200q", kind, name.Name))
-		}
-	}
-	return cmp.Or(strings.Join(parts, " and "), "an unknown kind of entity")
+		func(q *metapb.QuotaChange) string { return "the quota of " + names[q] }))
 }

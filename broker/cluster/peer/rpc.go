@@ -63,6 +63,13 @@ func (n *Network) Archive(ctx context.Context, nodeID int32, request []byte) ([]
 	return response.GetEncoded(), err
 }
 
+// Mirror sends an encoded request of the mirror to a node, and returns the encoded response.
+func (n *Network) Mirror(ctx context.Context, nodeID int32, request []byte) ([]byte, error) {
+	response, err := callNode(ctx, n, "ask about the mirror on", nodeID, peerpb.MembersClient.Mirror,
+		&peerpb.MirrorMessage{Encoded: request})
+	return response.GetEncoded(), err
+}
+
 // callNode makes one RPC to the node with the given node ID.
 func callNode[R, A any](
 	ctx context.Context, n *Network, what string, id int32,

@@ -35,6 +35,11 @@ type ArchiveHandler interface {
 	Archive(ctx context.Context, request []byte) (response []byte, err error)
 }
 
+// MirrorHandler is implemented by a Handler that takes part in a mirror.
+type MirrorHandler interface {
+	Mirror(ctx context.Context, request []byte) (response []byte, err error)
+}
+
 // MembershipHandler handles the RPCs of the controller quorum: proposals, joins and heartbeats.
 type MembershipHandler interface {
 	Propose(ctx context.Context, from Node, command []byte) (*peerpb.ProposeResponse, error)
@@ -292,6 +297,20 @@ func (m membersService) Backlogs(ctx context.Context, r *peerpb.BacklogsRequest)
 		return nil, err
 	}
 	return h.Backlogs(r), nil
+}
+
+// Mirror implements peerpb.MembersServer.
+func (m membersService) Mirror(ctx context.Context, r *peerpb.MirrorMessage) (*peerpb.MirrorMessage, error) {
+	h, _, err := m.requireMember(ctx)
+	if err != nil {
+		return nil, err
+	}
+	mirror, ok := h.Handler.(MirrorHandler)
+	if !ok {
+		return nil, status.Error(codes.Unimplemented, "this node has no mirror")
+	}
+	response, err := mirror.Mirror(ctx, r.GetEncoded())
+	return &peerpb.MirrorMessage{Encoded: response}, err
 }
 
 // Archive implements peerpb.MembersServer.

@@ -1768,6 +1768,51 @@ func (x *ArchiveMessage) GetEncoded() []byte {
 	return nil
 }
 
+// MirrorMessage is a request or a response of package mirror, in JSON.
+type MirrorMessage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Encoded       []byte                 `protobuf:"bytes,1,opt,name=encoded,proto3" json:"encoded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorMessage) Reset() {
+	*x = MirrorMessage{}
+	mi := &file_peer_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorMessage) ProtoMessage() {}
+
+func (x *MirrorMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorMessage.ProtoReflect.Descriptor instead.
+func (*MirrorMessage) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *MirrorMessage) GetEncoded() []byte {
+	if x != nil {
+		return x.Encoded
+	}
+	return nil
+}
+
 var File_peer_proto protoreflect.FileDescriptor
 
 const file_peer_proto_rawDesc = "" +
@@ -1913,6 +1958,8 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"_expiry_ms\"*\n" +
 	"\x0eArchiveMessage\x12\x18\n" +
+	"\aencoded\x18\x01 \x01(\fR\aencoded\")\n" +
+	"\rMirrorMessage\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\fR\aencoded*>\n" +
 	"\aPurpose\x12\t\n" +
 	"\x05CALLS\x10\x00\x12\f\n" +
@@ -1920,7 +1967,7 @@ const file_peer_proto_rawDesc = "" +
 	"\bSNAPSHOT\x10\x02\x12\f\n" +
 	"\bREPLICAS\x10\x032W\n" +
 	"\x04Peer\x12O\n" +
-	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\x8f\x04\n" +
+	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\xd9\x04\n" +
 	"\aMembers\x12L\n" +
 	"\aPropose\x12\x1f.chronik.peer.v1.ProposeRequest\x1a .chronik.peer.v1.ProposeResponse\x12C\n" +
 	"\x04Join\x12\x1c.chronik.peer.v1.JoinRequest\x1a\x1d.chronik.peer.v1.JoinResponse\x12C\n" +
@@ -1928,7 +1975,8 @@ const file_peer_proto_rawDesc = "" +
 	"\x06Enlist\x12\x1e.chronik.peer.v1.EnlistRequest\x1a\x1f.chronik.peer.v1.EnlistResponse\x12C\n" +
 	"\x04Mark\x12\x1c.chronik.peer.v1.MarkRequest\x1a\x1d.chronik.peer.v1.MarkResponse\x12O\n" +
 	"\bBacklogs\x12 .chronik.peer.v1.BacklogsRequest\x1a!.chronik.peer.v1.BacklogsResponse\x12K\n" +
-	"\aArchive\x12\x1f.chronik.peer.v1.ArchiveMessage\x1a\x1f.chronik.peer.v1.ArchiveMessageB+Z)chronik.dev/chronik/broker/cluster/peerpbb\x06proto3"
+	"\aArchive\x12\x1f.chronik.peer.v1.ArchiveMessage\x1a\x1f.chronik.peer.v1.ArchiveMessage\x12H\n" +
+	"\x06Mirror\x12\x1e.chronik.peer.v1.MirrorMessage\x1a\x1e.chronik.peer.v1.MirrorMessageB+Z)chronik.dev/chronik/broker/cluster/peerpbb\x06proto3"
 
 var (
 	file_peer_proto_rawDescOnce sync.Once
@@ -1943,7 +1991,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_peer_proto_goTypes = []any{
 	(Purpose)(0),             // 0: chronik.peer.v1.Purpose
 	(*IdentifyRequest)(nil),  // 1: chronik.peer.v1.IdentifyRequest
@@ -1972,6 +2020,7 @@ var file_peer_proto_goTypes = []any{
 	(*BacklogsResponse)(nil), // 24: chronik.peer.v1.BacklogsResponse
 	(*Backlog)(nil),          // 25: chronik.peer.v1.Backlog
 	(*ArchiveMessage)(nil),   // 26: chronik.peer.v1.ArchiveMessage
+	(*MirrorMessage)(nil),    // 27: chronik.peer.v1.MirrorMessage
 }
 var file_peer_proto_depIdxs = []int32{
 	4,  // 0: chronik.peer.v1.Node.recovery:type_name -> chronik.peer.v1.Recovery
@@ -1993,16 +2042,18 @@ var file_peer_proto_depIdxs = []int32{
 	19, // 16: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
 	22, // 17: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
 	26, // 18: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
-	2,  // 19: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
-	10, // 20: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
-	12, // 21: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
-	15, // 22: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
-	18, // 23: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
-	21, // 24: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
-	24, // 25: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
-	26, // 26: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
-	19, // [19:27] is the sub-list for method output_type
-	11, // [11:19] is the sub-list for method input_type
+	27, // 19: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
+	2,  // 20: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
+	10, // 21: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
+	12, // 22: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
+	15, // 23: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
+	18, // 24: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
+	21, // 25: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
+	24, // 26: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
+	26, // 27: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
+	27, // 28: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
+	20, // [20:29] is the sub-list for method output_type
+	11, // [11:20] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -2020,7 +2071,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

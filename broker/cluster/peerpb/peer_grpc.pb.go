@@ -141,6 +141,7 @@ const (
 	Members_Mark_FullMethodName     = "/chronik.peer.v1.Members/Mark"
 	Members_Backlogs_FullMethodName = "/chronik.peer.v1.Members/Backlogs"
 	Members_Archive_FullMethodName  = "/chronik.peer.v1.Members/Archive"
+	Members_Mirror_FullMethodName   = "/chronik.peer.v1.Members/Mirror"
 )
 
 // MembersClient is the client API for Members service.
@@ -163,6 +164,8 @@ type MembersClient interface {
 	Backlogs(ctx context.Context, in *BacklogsRequest, opts ...grpc.CallOption) (*BacklogsResponse, error)
 	// Archive is a call between the archive's writer and another node. Older versions lack it.
 	Archive(ctx context.Context, in *ArchiveMessage, opts ...grpc.CallOption) (*ArchiveMessage, error)
+	// Mirror asks a node about its part of the link to another cluster.
+	Mirror(ctx context.Context, in *MirrorMessage, opts ...grpc.CallOption) (*MirrorMessage, error)
 }
 
 type membersClient struct {
@@ -243,6 +246,16 @@ func (c *membersClient) Archive(ctx context.Context, in *ArchiveMessage, opts ..
 	return out, nil
 }
 
+func (c *membersClient) Mirror(ctx context.Context, in *MirrorMessage, opts ...grpc.CallOption) (*MirrorMessage, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MirrorMessage)
+	err := c.cc.Invoke(ctx, Members_Mirror_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MembersServer is the server API for Members service.
 // All implementations must embed UnimplementedMembersServer
 // for forward compatibility.
@@ -263,6 +276,8 @@ type MembersServer interface {
 	Backlogs(context.Context, *BacklogsRequest) (*BacklogsResponse, error)
 	// Archive is a call between the archive's writer and another node. Older versions lack it.
 	Archive(context.Context, *ArchiveMessage) (*ArchiveMessage, error)
+	// Mirror asks a node about its part of the link to another cluster.
+	Mirror(context.Context, *MirrorMessage) (*MirrorMessage, error)
 	mustEmbedUnimplementedMembersServer()
 }
 
@@ -293,6 +308,9 @@ func (UnimplementedMembersServer) Backlogs(context.Context, *BacklogsRequest) (*
 }
 func (UnimplementedMembersServer) Archive(context.Context, *ArchiveMessage) (*ArchiveMessage, error) {
 	return nil, status.Error(codes.Unimplemented, "method Archive not implemented")
+}
+func (UnimplementedMembersServer) Mirror(context.Context, *MirrorMessage) (*MirrorMessage, error) {
+	return nil, status.Error(codes.Unimplemented, "method Mirror not implemented")
 }
 func (UnimplementedMembersServer) mustEmbedUnimplementedMembersServer() {}
 func (UnimplementedMembersServer) testEmbeddedByValue()                 {}
@@ -441,6 +459,24 @@ func _Members_Archive_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Members_Mirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MirrorMessage)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembersServer).Mirror(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Members_Mirror_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembersServer).Mirror(ctx, req.(*MirrorMessage))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Members_ServiceDesc is the grpc.ServiceDesc for Members service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -475,6 +511,10 @@ var Members_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Archive",
 			Handler:    _Members_Archive_Handler,
+		},
+		{
+			MethodName: "Mirror",
+			Handler:    _Members_Mirror_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

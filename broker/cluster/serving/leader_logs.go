@@ -21,6 +21,8 @@ type LeaderLog struct {
 	Epoch int32
 	// Replicated means that other nodes have replicas, so an fsynced record may be committed much later, or never.
 	Replicated bool
+	// IsLinked means that the topic belongs to the link to another cluster, which decides what becomes of a write.
+	IsLinked bool
 }
 
 // CheckEpochStarted rejects writes to a partition that was just created and has not begun its first leader epoch.
@@ -99,10 +101,10 @@ func (ll *LeaderLogs) LookupIgnoringLease(t *metadata.Topic, index int32) (Leade
 		return LeaderLog{}, node.WrapErrorf(node.ErrStaleMetadata, kerr.NotLeaderForPartition,
 			"%s is comparing its log with the other replicas", l.Name())
 	case len(p.Replicas) > 1:
-		return LeaderLog{l, t.Name, p.LeaderEpoch, true}, nil
+		return LeaderLog{l, t.Name, p.LeaderEpoch, true, t.Mirror != nil}, nil
 	}
 	// The epoch of the only replica may be ahead of the metadata; see registrar.ObserveAppend.
-	return LeaderLog{l, t.Name, max(p.LeaderEpoch, l.LeaderEpoch()), false}, nil
+	return LeaderLog{l, t.Name, max(p.LeaderEpoch, l.LeaderEpoch()), false, t.Mirror != nil}, nil
 }
 
 // notLeaderError is the error for a partition that this node does not lead.

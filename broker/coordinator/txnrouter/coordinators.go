@@ -53,14 +53,16 @@ func NewCoordinators(
 	}
 }
 
-// Start creates both coordinators. They have no partitions until UpdateLeadership loads them.
-func (c *Coordinators) Start(txns *Router) {
+// Start creates both coordinators. They have no partitions until UpdateLeadership loads them. admitGroup is
+// coordinator.Options.AdmitGroup.
+func (c *Coordinators) Start(txns *Router, admitGroup func(name string, hasMembers bool) bool) {
 	meta := c.meta
 	c.groups = coordinator.New(coordinator.Options{
 		Store: c.newStore(metadata.OffsetsTopic), Config: meta.Config, Logger: c.Logger,
 		IsLeader: c.LeaderCheck(metadata.OffsetsTopic),
 		Now:      c.clock.Now, MayExpire: c.clock.CheckTrusted,
-		IsTakenOver: func() bool { return meta.Image().TakeoverMS != 0 },
+		IsTakenOver: func() bool { return meta.Image().TakeoverMS != 0 || meta.Image().Link != nil },
+		AdmitGroup:  admitGroup,
 		TopicByName: func(name string) (id [16]byte, partitions int32, ok bool) {
 			if t := meta.Image().Topics[name]; t != nil {
 				return t.ID, int32(len(t.Partitions)), true
@@ -78,8 +80,9 @@ func (c *Coordinators) Start(txns *Router) {
 			t := meta.Image().TopicsByID[id]
 			return t != nil && t.InTrash()
 		},
-		IsRecentlyRevealed: func(topic string, nowMs int64) bool {
-			return node.IsRecentlyRevealed(meta.Image().Topics[topic], nowMs)
+		KeepsOffsets: func(topic string, nowMs int64) bool {
+			t := meta.Image().Topics[topic]
+			return node.IsRecentlyRevealed(t, nowMs) || (t != nil && t.Mirror.CopiesOffsets())
 		},
 		TopicsVersion:  func() int64 { return int64(meta.Image().Index) },
 		TopicNames:     func() []string { return slices.Collect(maps.Keys(meta.Image().Topics)) },

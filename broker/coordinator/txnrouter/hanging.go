@@ -33,6 +33,9 @@ func (r *Router) AbortHangingTransactions(nowMs int64) {
 		if time.Since(began) > hangingTxnScanTimeout {
 			return
 		}
+		if l.Config().Fed {
+			continue // its source ends the transactions
+		}
 		id := l.Identity()
 		tp := txn.Partition{Topic: id.Topic, Index: id.Partition}
 		known := tp // to the coordinators

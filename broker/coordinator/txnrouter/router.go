@@ -3,6 +3,7 @@ package txnrouter
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -334,6 +335,14 @@ func (r *Router) appendMarker(
 			done(partition.Appended{}, err)
 			return
 		}
+	}
+	// A fed log has rejected all records of this cluster's transactions, so they need no marker in it. If the marker
+	// would end a transaction of the source, the log rejects it.
+	if err == nil && l.Config().Fed && !slices.ContainsFunc(l.Producers(), func(p partition.ProducerInfo) bool {
+		return p.ID == producerID && p.TxnStart >= 0
+	}) {
+		done(partition.Appended{}, nil)
+		return
 	}
 	if err == nil {
 		err = l.CheckEpochStarted()

@@ -138,6 +138,13 @@ type Command struct {
 	//	*Command_HideTopic
 	//	*Command_RevealTopic
 	//	*Command_AgeTrash
+	//	*Command_SetMirror
+	//	*Command_StopMirror
+	//	*Command_SwitchMirror
+	//	*Command_RaiseMirrorEpoch
+	//	*Command_StopMirrorPartitions
+	//	*Command_MoveGroups
+	//	*Command_CopyAccess
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -460,6 +467,69 @@ func (x *Command) GetAgeTrash() *AgeTrash {
 	return nil
 }
 
+func (x *Command) GetSetMirror() *SetMirror {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetMirror); ok {
+			return x.SetMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetStopMirror() *StopMirror {
+	if x != nil {
+		if x, ok := x.Body.(*Command_StopMirror); ok {
+			return x.StopMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSwitchMirror() *SwitchMirror {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SwitchMirror); ok {
+			return x.SwitchMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRaiseMirrorEpoch() *RaiseMirrorEpoch {
+	if x != nil {
+		if x, ok := x.Body.(*Command_RaiseMirrorEpoch); ok {
+			return x.RaiseMirrorEpoch
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetStopMirrorPartitions() *StopMirrorPartitions {
+	if x != nil {
+		if x, ok := x.Body.(*Command_StopMirrorPartitions); ok {
+			return x.StopMirrorPartitions
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetMoveGroups() *MoveGroups {
+	if x != nil {
+		if x, ok := x.Body.(*Command_MoveGroups); ok {
+			return x.MoveGroups
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCopyAccess() *CopyAccess {
+	if x != nil {
+		if x, ok := x.Body.(*Command_CopyAccess); ok {
+			return x.CopyAccess
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -576,6 +646,34 @@ type Command_AgeTrash struct {
 	AgeTrash *AgeTrash `protobuf:"bytes,52,opt,name=age_trash,json=ageTrash,proto3,oneof"` // since format 5
 }
 
+type Command_SetMirror struct {
+	SetMirror *SetMirror `protobuf:"bytes,60,opt,name=set_mirror,json=setMirror,proto3,oneof"` // since format 6
+}
+
+type Command_StopMirror struct {
+	StopMirror *StopMirror `protobuf:"bytes,61,opt,name=stop_mirror,json=stopMirror,proto3,oneof"` // since format 6
+}
+
+type Command_SwitchMirror struct {
+	SwitchMirror *SwitchMirror `protobuf:"bytes,62,opt,name=switch_mirror,json=switchMirror,proto3,oneof"` // since format 6
+}
+
+type Command_RaiseMirrorEpoch struct {
+	RaiseMirrorEpoch *RaiseMirrorEpoch `protobuf:"bytes,63,opt,name=raise_mirror_epoch,json=raiseMirrorEpoch,proto3,oneof"` // since format 6
+}
+
+type Command_StopMirrorPartitions struct {
+	StopMirrorPartitions *StopMirrorPartitions `protobuf:"bytes,64,opt,name=stop_mirror_partitions,json=stopMirrorPartitions,proto3,oneof"` // since format 6
+}
+
+type Command_MoveGroups struct {
+	MoveGroups *MoveGroups `protobuf:"bytes,65,opt,name=move_groups,json=moveGroups,proto3,oneof"` // since format 6
+}
+
+type Command_CopyAccess struct {
+	CopyAccess *CopyAccess `protobuf:"bytes,66,opt,name=copy_access,json=copyAccess,proto3,oneof"` // since format 6
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_CreateTopic) isCommand_Body() {}
@@ -632,6 +730,20 @@ func (*Command_RevealTopic) isCommand_Body() {}
 
 func (*Command_AgeTrash) isCommand_Body() {}
 
+func (*Command_SetMirror) isCommand_Body() {}
+
+func (*Command_StopMirror) isCommand_Body() {}
+
+func (*Command_SwitchMirror) isCommand_Body() {}
+
+func (*Command_RaiseMirrorEpoch) isCommand_Body() {}
+
+func (*Command_StopMirrorPartitions) isCommand_Body() {}
+
+func (*Command_MoveGroups) isCommand_Body() {}
+
+func (*Command_CopyAccess) isCommand_Body() {}
+
 // InitCluster sets the cluster ID. It is the first command of a node that bootstraps a cluster.
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -679,14 +791,16 @@ func (x *InitCluster) GetClusterId() string {
 
 // CreateTopic carries the complete replica assignment, so applying it involves no decision.
 type CreateTopic struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Id            []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // 16 bytes, chosen by the proposer
-	Internal      bool                   `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"`
-	Partitions    []*Assignment          `protobuf:"bytes,4,rep,name=partitions,proto3" json:"partitions,omitempty"` // partition 0 first
-	Configs       []*Config              `protobuf:"bytes,5,rep,name=configs,proto3" json:"configs,omitempty"`
-	Feed          *Feed                  `protobuf:"bytes,40,opt,name=feed,proto3" json:"feed,omitempty"`      // since format 5; only source and source_id
-	Hidden        bool                   `protobuf:"varint,50,opt,name=hidden,proto3" json:"hidden,omitempty"` // since format 5; the topic is being restored, and gets its name from RevealTopic
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id         []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // 16 bytes, chosen by the proposer
+	Internal   bool                   `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"`
+	Partitions []*Assignment          `protobuf:"bytes,4,rep,name=partitions,proto3" json:"partitions,omitempty"` // partition 0 first
+	Configs    []*Config              `protobuf:"bytes,5,rep,name=configs,proto3" json:"configs,omitempty"`
+	Feed       *Feed                  `protobuf:"bytes,40,opt,name=feed,proto3" json:"feed,omitempty"`      // since format 5; only source and source_id
+	Hidden     bool                   `protobuf:"varint,50,opt,name=hidden,proto3" json:"hidden,omitempty"` // since format 5; the topic is being restored, and gets its name from RevealTopic
+	// Since format 6. If it is set, the link mirrors the topic, and the source's leader epochs are lower.
+	MirrorEpoch   uint32 `protobuf:"varint,60,opt,name=mirror_epoch,json=mirrorEpoch,proto3" json:"mirror_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -768,6 +882,13 @@ func (x *CreateTopic) GetHidden() bool {
 		return x.Hidden
 	}
 	return false
+}
+
+func (x *CreateTopic) GetMirrorEpoch() uint32 {
+	if x != nil {
+		return x.MirrorEpoch
+	}
+	return 0
 }
 
 // Assignment is the replicas of one partition, preferred leader first.
@@ -3382,6 +3503,7 @@ type Snapshot struct {
 	TakeoverMs     int64          `protobuf:"varint,41,opt,name=takeover_ms,json=takeoverMs,proto3" json:"takeover_ms,omitempty"`             // since format 5; when the whole cluster was taken over, or 0
 	InitialFormat  uint32         `protobuf:"varint,50,opt,name=initial_format,json=initialFormat,proto3" json:"initial_format,omitempty"`    // since format 5; the format at bootstrap, or 0 if that was older than 5
 	PeakPartitions uint32         `protobuf:"varint,51,opt,name=peak_partitions,json=peakPartitions,proto3" json:"peak_partitions,omitempty"` // since format 5; the most visible partitions at any HideTopic
+	Link           *Link          `protobuf:"bytes,60,opt,name=link,proto3" json:"link,omitempty"`                                            // since format 6
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3563,6 +3685,13 @@ func (x *Snapshot) GetPeakPartitions() uint32 {
 	return 0
 }
 
+func (x *Snapshot) GetLink() *Link {
+	if x != nil {
+		return x.Link
+	}
+	return nil
+}
+
 // Recovery records that the controller quorum was recovered after it lost the majority of its voters. A node with an
 // older epoch or a different recovery is no longer a member.
 type Recovery struct {
@@ -3645,6 +3774,7 @@ type Topic struct {
 	FedBelow      uint32                 `protobuf:"varint,41,opt,name=fed_below,json=fedBelow,proto3" json:"fed_below,omitempty"`       // since format 5; batches of lower leader epochs were written by another cluster
 	Hidden        *Hidden                `protobuf:"bytes,50,opt,name=hidden,proto3" json:"hidden,omitempty"`                            // since format 5; set while clients cannot see the topic
 	RevealedMs    int64                  `protobuf:"varint,51,opt,name=revealed_ms,json=revealedMs,proto3" json:"revealed_ms,omitempty"` // since format 5; time of the last RevealTopic
+	Mirror        *TopicMirror           `protobuf:"bytes,60,opt,name=mirror,proto3" json:"mirror,omitempty"`                            // since format 6; set while the topic belongs to the link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3747,6 +3877,13 @@ func (x *Topic) GetRevealedMs() int64 {
 		return x.RevealedMs
 	}
 	return 0
+}
+
+func (x *Topic) GetMirror() *TopicMirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
 }
 
 // Hidden describes a topic that is in the trash or is being restored.
@@ -4748,11 +4885,670 @@ func (x *Archive) GetGapCount() uint64 {
 	return 0
 }
 
+// SetMirror creates the link to another cluster, or changes and resumes it. It contains no credentials.
+type SetMirror struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Source          string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"` // bootstrap addresses, separated by commas
+	SourceClusterId string                 `protobuf:"bytes,2,opt,name=source_cluster_id,json=sourceClusterId,proto3" json:"source_cluster_id,omitempty"`
+	Topics          string                 `protobuf:"bytes,3,opt,name=topics,proto3" json:"topics,omitempty"` // a regular expression for whole names; empty matches all
+	Groups          string                 `protobuf:"bytes,4,opt,name=groups,proto3" json:"groups,omitempty"` // likewise
+	ForwardWrites   bool                   `protobuf:"varint,5,opt,name=forward_writes,json=forwardWrites,proto3" json:"forward_writes,omitempty"`
+	Rate            int64                  `protobuf:"varint,6,opt,name=rate,proto3" json:"rate,omitempty"`  // bytes per second for the whole cluster, or 0
+	Adopt           []*RaiseMirrorEpoch    `protobuf:"bytes,7,rep,name=adopt,proto3" json:"adopt,omitempty"` // topics of this cluster that follow the source from now on
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SetMirror) Reset() {
+	*x = SetMirror{}
+	mi := &file_metadata_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMirror) ProtoMessage() {}
+
+func (x *SetMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMirror.ProtoReflect.Descriptor instead.
+func (*SetMirror) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *SetMirror) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *SetMirror) GetSourceClusterId() string {
+	if x != nil {
+		return x.SourceClusterId
+	}
+	return ""
+}
+
+func (x *SetMirror) GetTopics() string {
+	if x != nil {
+		return x.Topics
+	}
+	return ""
+}
+
+func (x *SetMirror) GetGroups() string {
+	if x != nil {
+		return x.Groups
+	}
+	return ""
+}
+
+func (x *SetMirror) GetForwardWrites() bool {
+	if x != nil {
+		return x.ForwardWrites
+	}
+	return false
+}
+
+func (x *SetMirror) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *SetMirror) GetAdopt() []*RaiseMirrorEpoch {
+	if x != nil {
+		return x.Adopt
+	}
+	return nil
+}
+
+// StopMirror ends the link. Topics that have not been promoted stay read-only.
+type StopMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reverted      bool                   `protobuf:"varint,1,opt,name=reverted,proto3" json:"reverted,omitempty"` // it completes a revert, so the topics that are reverting become read-only too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StopMirror) Reset() {
+	*x = StopMirror{}
+	mi := &file_metadata_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopMirror) ProtoMessage() {}
+
+func (x *StopMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
+func (*StopMirror) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *StopMirror) GetReverted() bool {
+	if x != nil {
+		return x.Reverted
+	}
+	return false
+}
+
+// SwitchMirror changes the state of topics of the link: of all of them, or of none.
+type SwitchMirror struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	TopicIds         [][]byte               `protobuf:"bytes,1,rep,name=topic_ids,json=topicIds,proto3" json:"topic_ids,omitempty"`
+	State            uint32                 `protobuf:"varint,2,opt,name=state,proto3" json:"state,omitempty"`                                                   // as in TopicMirror
+	Index            uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                                                   // if set, the topics must have entered their present state at this Raft index
+	WriteBackUntilMs int64                  `protobuf:"varint,4,opt,name=write_back_until_ms,json=writeBackUntilMs,proto3" json:"write_back_until_ms,omitempty"` // for the state writing back
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SwitchMirror) Reset() {
+	*x = SwitchMirror{}
+	mi := &file_metadata_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwitchMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwitchMirror) ProtoMessage() {}
+
+func (x *SwitchMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwitchMirror.ProtoReflect.Descriptor instead.
+func (*SwitchMirror) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *SwitchMirror) GetTopicIds() [][]byte {
+	if x != nil {
+		return x.TopicIds
+	}
+	return nil
+}
+
+func (x *SwitchMirror) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *SwitchMirror) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *SwitchMirror) GetWriteBackUntilMs() int64 {
+	if x != nil {
+		return x.WriteBackUntilMs
+	}
+	return 0
+}
+
+// RaiseMirrorEpoch keeps the leader epochs of a mirrored topic above those of its source.
+type RaiseMirrorEpoch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TopicId       []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	LeaderEpoch   uint32                 `protobuf:"varint,2,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaiseMirrorEpoch) Reset() {
+	*x = RaiseMirrorEpoch{}
+	mi := &file_metadata_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaiseMirrorEpoch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaiseMirrorEpoch) ProtoMessage() {}
+
+func (x *RaiseMirrorEpoch) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaiseMirrorEpoch.ProtoReflect.Descriptor instead.
+func (*RaiseMirrorEpoch) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *RaiseMirrorEpoch) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *RaiseMirrorEpoch) GetLeaderEpoch() uint32 {
+	if x != nil {
+		return x.LeaderEpoch
+	}
+	return 0
+}
+
+// StopMirrorPartitions records that partitions cannot follow the source, or cannot be written back.
+type StopMirrorPartitions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TopicId       []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	TopicIndex    uint64                 `protobuf:"varint,2,opt,name=topic_index,json=topicIndex,proto3" json:"topic_index,omitempty"` // Raft index of the topic's creation, because its ID can come back
+	Stops         []*MirrorStop          `protobuf:"bytes,3,rep,name=stops,proto3" json:"stops,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StopMirrorPartitions) Reset() {
+	*x = StopMirrorPartitions{}
+	mi := &file_metadata_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopMirrorPartitions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopMirrorPartitions) ProtoMessage() {}
+
+func (x *StopMirrorPartitions) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopMirrorPartitions.ProtoReflect.Descriptor instead.
+func (*StopMirrorPartitions) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *StopMirrorPartitions) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *StopMirrorPartitions) GetTopicIndex() uint64 {
+	if x != nil {
+		return x.TopicIndex
+	}
+	return 0
+}
+
+func (x *StopMirrorPartitions) GetStops() []*MirrorStop {
+	if x != nil {
+		return x.Stops
+	}
+	return nil
+}
+
+// MirrorStop says why one partition is stopped.
+type MirrorStop struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Cause         uint32                 `protobuf:"varint,2,opt,name=cause,proto3" json:"cause,omitempty"` // 1: diverged, 2: missed deletions, 3: unreadable, 4: other writes, 5: write-back rejected
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorStop) Reset() {
+	*x = MirrorStop{}
+	mi := &file_metadata_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorStop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorStop) ProtoMessage() {}
+
+func (x *MirrorStop) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorStop.ProtoReflect.Descriptor instead.
+func (*MirrorStop) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *MirrorStop) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *MirrorStop) GetCause() uint32 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *MirrorStop) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// MoveGroups marks groups whose offsets the link no longer copies.
+type MoveGroups struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []string               `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveGroups) Reset() {
+	*x = MoveGroups{}
+	mi := &file_metadata_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveGroups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveGroups) ProtoMessage() {}
+
+func (x *MoveGroups) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveGroups.ProtoReflect.Descriptor instead.
+func (*MoveGroups) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *MoveGroups) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// CopyAccess changes ACLs and quotas, and records that they belong to the link. It is rejected after a promotion.
+type CopyAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Acls          *ChangeAcls            `protobuf:"bytes,1,opt,name=acls,proto3" json:"acls,omitempty"`
+	Quotas        *ChangeQuotas          `protobuf:"bytes,2,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyAccess) Reset() {
+	*x = CopyAccess{}
+	mi := &file_metadata_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyAccess) ProtoMessage() {}
+
+func (x *CopyAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyAccess.ProtoReflect.Descriptor instead.
+func (*CopyAccess) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *CopyAccess) GetAcls() *ChangeAcls {
+	if x != nil {
+		return x.Acls
+	}
+	return nil
+}
+
+func (x *CopyAccess) GetQuotas() *ChangeQuotas {
+	if x != nil {
+		return x.Quotas
+	}
+	return nil
+}
+
+// Link is the state of the link to another cluster.
+type Link struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Settings      *SetMirror             `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`               // without adopt
+	BeganMs       int64                  `protobuf:"varint,2,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"` // of the last SetMirror
+	Stopped       bool                   `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	Promoted      bool                   `protobuf:"varint,4,opt,name=promoted,proto3" json:"promoted,omitempty"`                         // some topic has been promoted
+	Complete      bool                   `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`                         // a promotion has left no topic that is mirroring
+	MovedGroups   []string               `protobuf:"bytes,6,rep,name=moved_groups,json=movedGroups,proto3" json:"moved_groups,omitempty"` // sorted
+	Acls          []*Acl                 `protobuf:"bytes,7,rep,name=acls,proto3" json:"acls,omitempty"`                                  // that the link has created; sorted as in Snapshot
+	Quotas        []*QuotaEntity         `protobuf:"bytes,8,rep,name=quotas,proto3" json:"quotas,omitempty"`                              // likewise
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Link) Reset() {
+	*x = Link{}
+	mi := &file_metadata_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Link) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Link) ProtoMessage() {}
+
+func (x *Link) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Link.ProtoReflect.Descriptor instead.
+func (*Link) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Link) GetSettings() *SetMirror {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Link) GetBeganMs() int64 {
+	if x != nil {
+		return x.BeganMs
+	}
+	return 0
+}
+
+func (x *Link) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *Link) GetPromoted() bool {
+	if x != nil {
+		return x.Promoted
+	}
+	return false
+}
+
+func (x *Link) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *Link) GetMovedGroups() []string {
+	if x != nil {
+		return x.MovedGroups
+	}
+	return nil
+}
+
+func (x *Link) GetAcls() []*Acl {
+	if x != nil {
+		return x.Acls
+	}
+	return nil
+}
+
+func (x *Link) GetQuotas() []*QuotaEntity {
+	if x != nil {
+		return x.Quotas
+	}
+	return nil
+}
+
+// TopicMirror is the relation of a topic to the source of the link.
+type TopicMirror struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1: mirroring, 2: holding, 3: promoted, 4: writing back, 5: detached, 6: reverting, 7: reverted
+	State            uint32        `protobuf:"varint,1,opt,name=state,proto3" json:"state,omitempty"`
+	Index            uint64        `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`                    // Raft index at which it entered that state
+	BeganMs          int64         `protobuf:"varint,3,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"` // when it began to follow the source
+	WriteBackUntilMs int64         `protobuf:"varint,4,opt,name=write_back_until_ms,json=writeBackUntilMs,proto3" json:"write_back_until_ms,omitempty"`
+	Stops            []*MirrorStop `protobuf:"bytes,5,rep,name=stops,proto3" json:"stops,omitempty"` // by partition
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *TopicMirror) Reset() {
+	*x = TopicMirror{}
+	mi := &file_metadata_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicMirror) ProtoMessage() {}
+
+func (x *TopicMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicMirror.ProtoReflect.Descriptor instead.
+func (*TopicMirror) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *TopicMirror) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *TopicMirror) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *TopicMirror) GetBeganMs() int64 {
+	if x != nil {
+		return x.BeganMs
+	}
+	return 0
+}
+
+func (x *TopicMirror) GetWriteBackUntilMs() int64 {
+	if x != nil {
+		return x.WriteBackUntilMs
+	}
+	return 0
+}
+
+func (x *TopicMirror) GetStops() []*MirrorStop {
+	if x != nil {
+		return x.Stops
+	}
+	return nil
+}
+
 var File_metadata_proto protoreflect.FileDescriptor
 
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x0emetadata.proto\x12\x13chronik.metadata.v1\"\xd2\x11\n" +
+	"\x0emetadata.proto\x12\x13chronik.metadata.v1\"\xe3\x15\n" +
 	"\aCommand\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1a\n" +
 	"\bproposer\x18\x02 \x01(\fR\bproposer\x12\x1a\n" +
@@ -4789,11 +5585,22 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"hide_topic\x182 \x01(\v2\x1e.chronik.metadata.v1.HideTopicH\x00R\thideTopic\x12E\n" +
 	"\freveal_topic\x183 \x01(\v2 .chronik.metadata.v1.RevealTopicH\x00R\vrevealTopic\x12<\n" +
-	"\tage_trash\x184 \x01(\v2\x1d.chronik.metadata.v1.AgeTrashH\x00R\bageTrashB\x06\n" +
+	"\tage_trash\x184 \x01(\v2\x1d.chronik.metadata.v1.AgeTrashH\x00R\bageTrash\x12?\n" +
+	"\n" +
+	"set_mirror\x18< \x01(\v2\x1e.chronik.metadata.v1.SetMirrorH\x00R\tsetMirror\x12B\n" +
+	"\vstop_mirror\x18= \x01(\v2\x1f.chronik.metadata.v1.StopMirrorH\x00R\n" +
+	"stopMirror\x12H\n" +
+	"\rswitch_mirror\x18> \x01(\v2!.chronik.metadata.v1.SwitchMirrorH\x00R\fswitchMirror\x12U\n" +
+	"\x12raise_mirror_epoch\x18? \x01(\v2%.chronik.metadata.v1.RaiseMirrorEpochH\x00R\x10raiseMirrorEpoch\x12a\n" +
+	"\x16stop_mirror_partitions\x18@ \x01(\v2).chronik.metadata.v1.StopMirrorPartitionsH\x00R\x14stopMirrorPartitions\x12B\n" +
+	"\vmove_groups\x18A \x01(\v2\x1f.chronik.metadata.v1.MoveGroupsH\x00R\n" +
+	"moveGroups\x12B\n" +
+	"\vcopy_access\x18B \x01(\v2\x1f.chronik.metadata.v1.CopyAccessH\x00R\n" +
+	"copyAccessB\x06\n" +
 	"\x04body\",\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\x8c\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xaf\x02\n" +
 	"\vCreateTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x1a\n" +
@@ -4803,7 +5610,8 @@ const file_metadata_proto_rawDesc = "" +
 	"partitions\x125\n" +
 	"\aconfigs\x18\x05 \x03(\v2\x1b.chronik.metadata.v1.ConfigR\aconfigs\x12-\n" +
 	"\x04feed\x18( \x01(\v2\x19.chronik.metadata.v1.FeedR\x04feed\x12\x16\n" +
-	"\x06hidden\x182 \x01(\bR\x06hidden\"(\n" +
+	"\x06hidden\x182 \x01(\bR\x06hidden\x12!\n" +
+	"\fmirror_epoch\x18< \x01(\rR\vmirrorEpoch\"(\n" +
 	"\n" +
 	"Assignment\x12\x1a\n" +
 	"\breplicas\x18\x01 \x03(\x0fR\breplicas\"0\n" +
@@ -4999,7 +5807,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12!\n" +
 	"\fleader_epoch\x18\x03 \x01(\rR\vleaderEpoch\x12(\n" +
 	"\x10next_producer_id\x18\x04 \x01(\x03R\x0enextProducerId\x12\x17\n" +
-	"\amin_isr\x18\x05 \x01(\rR\x06minIsr\"\x8e\b\n" +
+	"\amin_isr\x18\x05 \x01(\rR\x06minIsr\"\xbd\b\n" +
 	"\bSnapshot\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x06R\x04hash\x12\x14\n" +
@@ -5024,12 +5832,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\vtakeover_ms\x18) \x01(\x03R\n" +
 	"takeoverMs\x12%\n" +
 	"\x0einitial_format\x182 \x01(\rR\rinitialFormat\x12'\n" +
-	"\x0fpeak_partitions\x183 \x01(\rR\x0epeakPartitions\"]\n" +
+	"\x0fpeak_partitions\x183 \x01(\rR\x0epeakPartitions\x12-\n" +
+	"\x04link\x18< \x01(\v2\x19.chronik.metadata.v1.LinkR\x04link\"]\n" +
 	"\bRecovery\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x17\n" +
 	"\atime_ms\x18\x03 \x01(\x03R\x06timeMs\x12\x12\n" +
-	"\x04dead\x18\x04 \x03(\x0fR\x04dead\"\xf6\x02\n" +
+	"\x04dead\x18\x04 \x03(\x0fR\x04dead\"\xb0\x03\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -5043,7 +5852,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\tfed_below\x18) \x01(\rR\bfedBelow\x123\n" +
 	"\x06hidden\x182 \x01(\v2\x1b.chronik.metadata.v1.HiddenR\x06hidden\x12\x1f\n" +
 	"\vrevealed_ms\x183 \x01(\x03R\n" +
-	"revealedMs\"\x99\x01\n" +
+	"revealedMs\x128\n" +
+	"\x06mirror\x18< \x01(\v2 .chronik.metadata.v1.TopicMirrorR\x06mirror\"\x99\x01\n" +
 	"\x06Hidden\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\trestoring\x18\x02 \x01(\bR\trestoring\x12\x14\n" +
@@ -5127,7 +5937,58 @@ const file_metadata_proto_rawDesc = "" +
 	"\vwriter_node\x18\x04 \x01(\x0fR\n" +
 	"writerNode\x123\n" +
 	"\x04gaps\x18\x05 \x03(\v2\x1f.chronik.metadata.v1.ArchiveGapR\x04gaps\x12\x1b\n" +
-	"\tgap_count\x18\x06 \x01(\x04R\bgapCount*\xdc\x01\n" +
+	"\tgap_count\x18\x06 \x01(\x04R\bgapCount\"\xf7\x01\n" +
+	"\tSetMirror\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12*\n" +
+	"\x11source_cluster_id\x18\x02 \x01(\tR\x0fsourceClusterId\x12\x16\n" +
+	"\x06topics\x18\x03 \x01(\tR\x06topics\x12\x16\n" +
+	"\x06groups\x18\x04 \x01(\tR\x06groups\x12%\n" +
+	"\x0eforward_writes\x18\x05 \x01(\bR\rforwardWrites\x12\x12\n" +
+	"\x04rate\x18\x06 \x01(\x03R\x04rate\x12;\n" +
+	"\x05adopt\x18\a \x03(\v2%.chronik.metadata.v1.RaiseMirrorEpochR\x05adopt\"(\n" +
+	"\n" +
+	"StopMirror\x12\x1a\n" +
+	"\breverted\x18\x01 \x01(\bR\breverted\"\x86\x01\n" +
+	"\fSwitchMirror\x12\x1b\n" +
+	"\ttopic_ids\x18\x01 \x03(\fR\btopicIds\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\rR\x05state\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12-\n" +
+	"\x13write_back_until_ms\x18\x04 \x01(\x03R\x10writeBackUntilMs\"P\n" +
+	"\x10RaiseMirrorEpoch\x12\x19\n" +
+	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12!\n" +
+	"\fleader_epoch\x18\x02 \x01(\rR\vleaderEpoch\"\x89\x01\n" +
+	"\x14StopMirrorPartitions\x12\x19\n" +
+	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1f\n" +
+	"\vtopic_index\x18\x02 \x01(\x04R\n" +
+	"topicIndex\x125\n" +
+	"\x05stops\x18\x03 \x03(\v2\x1f.chronik.metadata.v1.MirrorStopR\x05stops\"X\n" +
+	"\n" +
+	"MirrorStop\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\rR\x05cause\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"$\n" +
+	"\n" +
+	"MoveGroups\x12\x16\n" +
+	"\x06groups\x18\x01 \x03(\tR\x06groups\"|\n" +
+	"\n" +
+	"CopyAccess\x123\n" +
+	"\x04acls\x18\x01 \x01(\v2\x1f.chronik.metadata.v1.ChangeAclsR\x04acls\x129\n" +
+	"\x06quotas\x18\x02 \x01(\v2!.chronik.metadata.v1.ChangeQuotasR\x06quotas\"\xba\x02\n" +
+	"\x04Link\x12:\n" +
+	"\bsettings\x18\x01 \x01(\v2\x1e.chronik.metadata.v1.SetMirrorR\bsettings\x12\x19\n" +
+	"\bbegan_ms\x18\x02 \x01(\x03R\abeganMs\x12\x18\n" +
+	"\astopped\x18\x03 \x01(\bR\astopped\x12\x1a\n" +
+	"\bpromoted\x18\x04 \x01(\bR\bpromoted\x12\x1a\n" +
+	"\bcomplete\x18\x05 \x01(\bR\bcomplete\x12!\n" +
+	"\fmoved_groups\x18\x06 \x03(\tR\vmovedGroups\x12,\n" +
+	"\x04acls\x18\a \x03(\v2\x18.chronik.metadata.v1.AclR\x04acls\x128\n" +
+	"\x06quotas\x18\b \x03(\v2 .chronik.metadata.v1.QuotaEntityR\x06quotas\"\xba\x01\n" +
+	"\vTopicMirror\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\rR\x05state\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x19\n" +
+	"\bbegan_ms\x18\x03 \x01(\x03R\abeganMs\x12-\n" +
+	"\x13write_back_until_ms\x18\x04 \x01(\x03R\x10writeBackUntilMs\x125\n" +
+	"\x05stops\x18\x05 \x03(\v2\x1f.chronik.metadata.v1.MirrorStopR\x05stops*\xdc\x01\n" +
 	"\aVerdict\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x10\n" +
 	"\fTOPIC_EXISTS\x10\x01\x12\x11\n" +
@@ -5155,69 +6016,79 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
 var file_metadata_proto_goTypes = []any{
-	(Verdict)(0),                // 0: chronik.metadata.v1.Verdict
-	(*Command)(nil),             // 1: chronik.metadata.v1.Command
-	(*InitCluster)(nil),         // 2: chronik.metadata.v1.InitCluster
-	(*CreateTopic)(nil),         // 3: chronik.metadata.v1.CreateTopic
-	(*Assignment)(nil),          // 4: chronik.metadata.v1.Assignment
-	(*Config)(nil),              // 5: chronik.metadata.v1.Config
-	(*DeleteTopic)(nil),         // 6: chronik.metadata.v1.DeleteTopic
-	(*HideTopic)(nil),           // 7: chronik.metadata.v1.HideTopic
-	(*RevealTopic)(nil),         // 8: chronik.metadata.v1.RevealTopic
-	(*AgeTrash)(nil),            // 9: chronik.metadata.v1.AgeTrash
-	(*TrashAge)(nil),            // 10: chronik.metadata.v1.TrashAge
-	(*CreatePartitions)(nil),    // 11: chronik.metadata.v1.CreatePartitions
-	(*AlterConfigs)(nil),        // 12: chronik.metadata.v1.AlterConfigs
-	(*Endpoint)(nil),            // 13: chronik.metadata.v1.Endpoint
-	(*DamagedRange)(nil),        // 14: chronik.metadata.v1.DamagedRange
-	(*RegisterBroker)(nil),      // 15: chronik.metadata.v1.RegisterBroker
-	(*FenceBroker)(nil),         // 16: chronik.metadata.v1.FenceBroker
-	(*AlterPartitions)(nil),     // 17: chronik.metadata.v1.AlterPartitions
-	(*Alteration)(nil),          // 18: chronik.metadata.v1.Alteration
-	(*Member)(nil),              // 19: chronik.metadata.v1.Member
-	(*UnregisterBroker)(nil),    // 20: chronik.metadata.v1.UnregisterBroker
-	(*AssignReplicas)(nil),      // 21: chronik.metadata.v1.AssignReplicas
-	(*Reassignment)(nil),        // 22: chronik.metadata.v1.Reassignment
-	(*ElectLeaders)(nil),        // 23: chronik.metadata.v1.ElectLeaders
-	(*Election)(nil),            // 24: chronik.metadata.v1.Election
-	(*RecoverGroup)(nil),        // 25: chronik.metadata.v1.RecoverGroup
-	(*AllocateProducerIds)(nil), // 26: chronik.metadata.v1.AllocateProducerIds
-	(*TopicDropped)(nil),        // 27: chronik.metadata.v1.TopicDropped
-	(*RaiseFormat)(nil),         // 28: chronik.metadata.v1.RaiseFormat
-	(*FinalizeFeatures)(nil),    // 29: chronik.metadata.v1.FinalizeFeatures
-	(*Feature)(nil),             // 30: chronik.metadata.v1.Feature
-	(*ChangeAcls)(nil),          // 31: chronik.metadata.v1.ChangeAcls
-	(*Acl)(nil),                 // 32: chronik.metadata.v1.Acl
-	(*ChangeCredentials)(nil),   // 33: chronik.metadata.v1.ChangeCredentials
-	(*Credential)(nil),          // 34: chronik.metadata.v1.Credential
-	(*ChangeQuotas)(nil),        // 35: chronik.metadata.v1.ChangeQuotas
-	(*QuotaChange)(nil),         // 36: chronik.metadata.v1.QuotaChange
-	(*QuotaEntity)(nil),         // 37: chronik.metadata.v1.QuotaEntity
-	(*QuotaName)(nil),           // 38: chronik.metadata.v1.QuotaName
-	(*QuotaValue)(nil),          // 39: chronik.metadata.v1.QuotaValue
-	(*BeginRestore)(nil),        // 40: chronik.metadata.v1.BeginRestore
-	(*RestoreSource)(nil),       // 41: chronik.metadata.v1.RestoreSource
-	(*Feed)(nil),                // 42: chronik.metadata.v1.Feed
-	(*ReportFeed)(nil),          // 43: chronik.metadata.v1.ReportFeed
-	(*TakeOver)(nil),            // 44: chronik.metadata.v1.TakeOver
-	(*Snapshot)(nil),            // 45: chronik.metadata.v1.Snapshot
-	(*Recovery)(nil),            // 46: chronik.metadata.v1.Recovery
-	(*Topic)(nil),               // 47: chronik.metadata.v1.Topic
-	(*Hidden)(nil),              // 48: chronik.metadata.v1.Hidden
-	(*Partition)(nil),           // 49: chronik.metadata.v1.Partition
-	(*Deleted)(nil),             // 50: chronik.metadata.v1.Deleted
-	(*Broker)(nil),              // 51: chronik.metadata.v1.Broker
-	(*BrokerConfigs)(nil),       // 52: chronik.metadata.v1.BrokerConfigs
-	(*GroupConfigs)(nil),        // 53: chronik.metadata.v1.GroupConfigs
-	(*Proposer)(nil),            // 54: chronik.metadata.v1.Proposer
-	(*Outcome)(nil),             // 55: chronik.metadata.v1.Outcome
-	(*BeginArchiveWriter)(nil),  // 56: chronik.metadata.v1.BeginArchiveWriter
-	(*SetArchiveHead)(nil),      // 57: chronik.metadata.v1.SetArchiveHead
-	(*AddArchiveGaps)(nil),      // 58: chronik.metadata.v1.AddArchiveGaps
-	(*ArchiveGap)(nil),          // 59: chronik.metadata.v1.ArchiveGap
-	(*Archive)(nil),             // 60: chronik.metadata.v1.Archive
+	(Verdict)(0),                 // 0: chronik.metadata.v1.Verdict
+	(*Command)(nil),              // 1: chronik.metadata.v1.Command
+	(*InitCluster)(nil),          // 2: chronik.metadata.v1.InitCluster
+	(*CreateTopic)(nil),          // 3: chronik.metadata.v1.CreateTopic
+	(*Assignment)(nil),           // 4: chronik.metadata.v1.Assignment
+	(*Config)(nil),               // 5: chronik.metadata.v1.Config
+	(*DeleteTopic)(nil),          // 6: chronik.metadata.v1.DeleteTopic
+	(*HideTopic)(nil),            // 7: chronik.metadata.v1.HideTopic
+	(*RevealTopic)(nil),          // 8: chronik.metadata.v1.RevealTopic
+	(*AgeTrash)(nil),             // 9: chronik.metadata.v1.AgeTrash
+	(*TrashAge)(nil),             // 10: chronik.metadata.v1.TrashAge
+	(*CreatePartitions)(nil),     // 11: chronik.metadata.v1.CreatePartitions
+	(*AlterConfigs)(nil),         // 12: chronik.metadata.v1.AlterConfigs
+	(*Endpoint)(nil),             // 13: chronik.metadata.v1.Endpoint
+	(*DamagedRange)(nil),         // 14: chronik.metadata.v1.DamagedRange
+	(*RegisterBroker)(nil),       // 15: chronik.metadata.v1.RegisterBroker
+	(*FenceBroker)(nil),          // 16: chronik.metadata.v1.FenceBroker
+	(*AlterPartitions)(nil),      // 17: chronik.metadata.v1.AlterPartitions
+	(*Alteration)(nil),           // 18: chronik.metadata.v1.Alteration
+	(*Member)(nil),               // 19: chronik.metadata.v1.Member
+	(*UnregisterBroker)(nil),     // 20: chronik.metadata.v1.UnregisterBroker
+	(*AssignReplicas)(nil),       // 21: chronik.metadata.v1.AssignReplicas
+	(*Reassignment)(nil),         // 22: chronik.metadata.v1.Reassignment
+	(*ElectLeaders)(nil),         // 23: chronik.metadata.v1.ElectLeaders
+	(*Election)(nil),             // 24: chronik.metadata.v1.Election
+	(*RecoverGroup)(nil),         // 25: chronik.metadata.v1.RecoverGroup
+	(*AllocateProducerIds)(nil),  // 26: chronik.metadata.v1.AllocateProducerIds
+	(*TopicDropped)(nil),         // 27: chronik.metadata.v1.TopicDropped
+	(*RaiseFormat)(nil),          // 28: chronik.metadata.v1.RaiseFormat
+	(*FinalizeFeatures)(nil),     // 29: chronik.metadata.v1.FinalizeFeatures
+	(*Feature)(nil),              // 30: chronik.metadata.v1.Feature
+	(*ChangeAcls)(nil),           // 31: chronik.metadata.v1.ChangeAcls
+	(*Acl)(nil),                  // 32: chronik.metadata.v1.Acl
+	(*ChangeCredentials)(nil),    // 33: chronik.metadata.v1.ChangeCredentials
+	(*Credential)(nil),           // 34: chronik.metadata.v1.Credential
+	(*ChangeQuotas)(nil),         // 35: chronik.metadata.v1.ChangeQuotas
+	(*QuotaChange)(nil),          // 36: chronik.metadata.v1.QuotaChange
+	(*QuotaEntity)(nil),          // 37: chronik.metadata.v1.QuotaEntity
+	(*QuotaName)(nil),            // 38: chronik.metadata.v1.QuotaName
+	(*QuotaValue)(nil),           // 39: chronik.metadata.v1.QuotaValue
+	(*BeginRestore)(nil),         // 40: chronik.metadata.v1.BeginRestore
+	(*RestoreSource)(nil),        // 41: chronik.metadata.v1.RestoreSource
+	(*Feed)(nil),                 // 42: chronik.metadata.v1.Feed
+	(*ReportFeed)(nil),           // 43: chronik.metadata.v1.ReportFeed
+	(*TakeOver)(nil),             // 44: chronik.metadata.v1.TakeOver
+	(*Snapshot)(nil),             // 45: chronik.metadata.v1.Snapshot
+	(*Recovery)(nil),             // 46: chronik.metadata.v1.Recovery
+	(*Topic)(nil),                // 47: chronik.metadata.v1.Topic
+	(*Hidden)(nil),               // 48: chronik.metadata.v1.Hidden
+	(*Partition)(nil),            // 49: chronik.metadata.v1.Partition
+	(*Deleted)(nil),              // 50: chronik.metadata.v1.Deleted
+	(*Broker)(nil),               // 51: chronik.metadata.v1.Broker
+	(*BrokerConfigs)(nil),        // 52: chronik.metadata.v1.BrokerConfigs
+	(*GroupConfigs)(nil),         // 53: chronik.metadata.v1.GroupConfigs
+	(*Proposer)(nil),             // 54: chronik.metadata.v1.Proposer
+	(*Outcome)(nil),              // 55: chronik.metadata.v1.Outcome
+	(*BeginArchiveWriter)(nil),   // 56: chronik.metadata.v1.BeginArchiveWriter
+	(*SetArchiveHead)(nil),       // 57: chronik.metadata.v1.SetArchiveHead
+	(*AddArchiveGaps)(nil),       // 58: chronik.metadata.v1.AddArchiveGaps
+	(*ArchiveGap)(nil),           // 59: chronik.metadata.v1.ArchiveGap
+	(*Archive)(nil),              // 60: chronik.metadata.v1.Archive
+	(*SetMirror)(nil),            // 61: chronik.metadata.v1.SetMirror
+	(*StopMirror)(nil),           // 62: chronik.metadata.v1.StopMirror
+	(*SwitchMirror)(nil),         // 63: chronik.metadata.v1.SwitchMirror
+	(*RaiseMirrorEpoch)(nil),     // 64: chronik.metadata.v1.RaiseMirrorEpoch
+	(*StopMirrorPartitions)(nil), // 65: chronik.metadata.v1.StopMirrorPartitions
+	(*MirrorStop)(nil),           // 66: chronik.metadata.v1.MirrorStop
+	(*MoveGroups)(nil),           // 67: chronik.metadata.v1.MoveGroups
+	(*CopyAccess)(nil),           // 68: chronik.metadata.v1.CopyAccess
+	(*Link)(nil),                 // 69: chronik.metadata.v1.Link
+	(*TopicMirror)(nil),          // 70: chronik.metadata.v1.TopicMirror
 }
 var file_metadata_proto_depIdxs = []int32{
 	2,  // 0: chronik.metadata.v1.Command.init_cluster:type_name -> chronik.metadata.v1.InitCluster
@@ -5248,64 +6119,81 @@ var file_metadata_proto_depIdxs = []int32{
 	7,  // 25: chronik.metadata.v1.Command.hide_topic:type_name -> chronik.metadata.v1.HideTopic
 	8,  // 26: chronik.metadata.v1.Command.reveal_topic:type_name -> chronik.metadata.v1.RevealTopic
 	9,  // 27: chronik.metadata.v1.Command.age_trash:type_name -> chronik.metadata.v1.AgeTrash
-	4,  // 28: chronik.metadata.v1.CreateTopic.partitions:type_name -> chronik.metadata.v1.Assignment
-	5,  // 29: chronik.metadata.v1.CreateTopic.configs:type_name -> chronik.metadata.v1.Config
-	42, // 30: chronik.metadata.v1.CreateTopic.feed:type_name -> chronik.metadata.v1.Feed
-	7,  // 31: chronik.metadata.v1.RevealTopic.replace:type_name -> chronik.metadata.v1.HideTopic
-	10, // 32: chronik.metadata.v1.AgeTrash.topics:type_name -> chronik.metadata.v1.TrashAge
-	4,  // 33: chronik.metadata.v1.CreatePartitions.partitions:type_name -> chronik.metadata.v1.Assignment
-	5,  // 34: chronik.metadata.v1.AlterConfigs.sets:type_name -> chronik.metadata.v1.Config
-	13, // 35: chronik.metadata.v1.RegisterBroker.listeners:type_name -> chronik.metadata.v1.Endpoint
-	14, // 36: chronik.metadata.v1.RegisterBroker.damaged:type_name -> chronik.metadata.v1.DamagedRange
-	18, // 37: chronik.metadata.v1.AlterPartitions.partitions:type_name -> chronik.metadata.v1.Alteration
-	19, // 38: chronik.metadata.v1.Alteration.isr:type_name -> chronik.metadata.v1.Member
-	22, // 39: chronik.metadata.v1.AssignReplicas.partitions:type_name -> chronik.metadata.v1.Reassignment
-	24, // 40: chronik.metadata.v1.ElectLeaders.partitions:type_name -> chronik.metadata.v1.Election
-	30, // 41: chronik.metadata.v1.FinalizeFeatures.features:type_name -> chronik.metadata.v1.Feature
-	32, // 42: chronik.metadata.v1.ChangeAcls.removes:type_name -> chronik.metadata.v1.Acl
-	32, // 43: chronik.metadata.v1.ChangeAcls.adds:type_name -> chronik.metadata.v1.Acl
-	34, // 44: chronik.metadata.v1.ChangeCredentials.removes:type_name -> chronik.metadata.v1.Credential
-	34, // 45: chronik.metadata.v1.ChangeCredentials.sets:type_name -> chronik.metadata.v1.Credential
-	36, // 46: chronik.metadata.v1.ChangeQuotas.entities:type_name -> chronik.metadata.v1.QuotaChange
-	37, // 47: chronik.metadata.v1.QuotaChange.entity:type_name -> chronik.metadata.v1.QuotaEntity
-	39, // 48: chronik.metadata.v1.QuotaChange.sets:type_name -> chronik.metadata.v1.QuotaValue
-	38, // 49: chronik.metadata.v1.QuotaEntity.user:type_name -> chronik.metadata.v1.QuotaName
-	38, // 50: chronik.metadata.v1.QuotaEntity.client:type_name -> chronik.metadata.v1.QuotaName
-	38, // 51: chronik.metadata.v1.QuotaEntity.ip:type_name -> chronik.metadata.v1.QuotaName
-	41, // 52: chronik.metadata.v1.BeginRestore.source:type_name -> chronik.metadata.v1.RestoreSource
-	41, // 53: chronik.metadata.v1.Feed.source:type_name -> chronik.metadata.v1.RestoreSource
-	19, // 54: chronik.metadata.v1.Feed.filled:type_name -> chronik.metadata.v1.Member
-	47, // 55: chronik.metadata.v1.Snapshot.topics:type_name -> chronik.metadata.v1.Topic
-	50, // 56: chronik.metadata.v1.Snapshot.deleted:type_name -> chronik.metadata.v1.Deleted
-	51, // 57: chronik.metadata.v1.Snapshot.brokers:type_name -> chronik.metadata.v1.Broker
-	52, // 58: chronik.metadata.v1.Snapshot.broker_configs:type_name -> chronik.metadata.v1.BrokerConfigs
-	54, // 59: chronik.metadata.v1.Snapshot.proposers:type_name -> chronik.metadata.v1.Proposer
-	46, // 60: chronik.metadata.v1.Snapshot.recovery:type_name -> chronik.metadata.v1.Recovery
-	30, // 61: chronik.metadata.v1.Snapshot.features:type_name -> chronik.metadata.v1.Feature
-	53, // 62: chronik.metadata.v1.Snapshot.group_configs:type_name -> chronik.metadata.v1.GroupConfigs
-	32, // 63: chronik.metadata.v1.Snapshot.acls:type_name -> chronik.metadata.v1.Acl
-	34, // 64: chronik.metadata.v1.Snapshot.credentials:type_name -> chronik.metadata.v1.Credential
-	36, // 65: chronik.metadata.v1.Snapshot.quotas:type_name -> chronik.metadata.v1.QuotaChange
-	60, // 66: chronik.metadata.v1.Snapshot.archive:type_name -> chronik.metadata.v1.Archive
-	40, // 67: chronik.metadata.v1.Snapshot.restore:type_name -> chronik.metadata.v1.BeginRestore
-	5,  // 68: chronik.metadata.v1.Topic.configs:type_name -> chronik.metadata.v1.Config
-	49, // 69: chronik.metadata.v1.Topic.partitions:type_name -> chronik.metadata.v1.Partition
-	42, // 70: chronik.metadata.v1.Topic.feed:type_name -> chronik.metadata.v1.Feed
-	48, // 71: chronik.metadata.v1.Topic.hidden:type_name -> chronik.metadata.v1.Hidden
-	13, // 72: chronik.metadata.v1.Broker.listeners:type_name -> chronik.metadata.v1.Endpoint
-	14, // 73: chronik.metadata.v1.Broker.damaged:type_name -> chronik.metadata.v1.DamagedRange
-	5,  // 74: chronik.metadata.v1.BrokerConfigs.configs:type_name -> chronik.metadata.v1.Config
-	5,  // 75: chronik.metadata.v1.GroupConfigs.configs:type_name -> chronik.metadata.v1.Config
-	55, // 76: chronik.metadata.v1.Proposer.outcomes:type_name -> chronik.metadata.v1.Outcome
-	0,  // 77: chronik.metadata.v1.Outcome.verdict:type_name -> chronik.metadata.v1.Verdict
-	59, // 78: chronik.metadata.v1.SetArchiveHead.closed_gaps:type_name -> chronik.metadata.v1.ArchiveGap
-	59, // 79: chronik.metadata.v1.AddArchiveGaps.gaps:type_name -> chronik.metadata.v1.ArchiveGap
-	59, // 80: chronik.metadata.v1.Archive.gaps:type_name -> chronik.metadata.v1.ArchiveGap
-	81, // [81:81] is the sub-list for method output_type
-	81, // [81:81] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	61, // 28: chronik.metadata.v1.Command.set_mirror:type_name -> chronik.metadata.v1.SetMirror
+	62, // 29: chronik.metadata.v1.Command.stop_mirror:type_name -> chronik.metadata.v1.StopMirror
+	63, // 30: chronik.metadata.v1.Command.switch_mirror:type_name -> chronik.metadata.v1.SwitchMirror
+	64, // 31: chronik.metadata.v1.Command.raise_mirror_epoch:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
+	65, // 32: chronik.metadata.v1.Command.stop_mirror_partitions:type_name -> chronik.metadata.v1.StopMirrorPartitions
+	67, // 33: chronik.metadata.v1.Command.move_groups:type_name -> chronik.metadata.v1.MoveGroups
+	68, // 34: chronik.metadata.v1.Command.copy_access:type_name -> chronik.metadata.v1.CopyAccess
+	4,  // 35: chronik.metadata.v1.CreateTopic.partitions:type_name -> chronik.metadata.v1.Assignment
+	5,  // 36: chronik.metadata.v1.CreateTopic.configs:type_name -> chronik.metadata.v1.Config
+	42, // 37: chronik.metadata.v1.CreateTopic.feed:type_name -> chronik.metadata.v1.Feed
+	7,  // 38: chronik.metadata.v1.RevealTopic.replace:type_name -> chronik.metadata.v1.HideTopic
+	10, // 39: chronik.metadata.v1.AgeTrash.topics:type_name -> chronik.metadata.v1.TrashAge
+	4,  // 40: chronik.metadata.v1.CreatePartitions.partitions:type_name -> chronik.metadata.v1.Assignment
+	5,  // 41: chronik.metadata.v1.AlterConfigs.sets:type_name -> chronik.metadata.v1.Config
+	13, // 42: chronik.metadata.v1.RegisterBroker.listeners:type_name -> chronik.metadata.v1.Endpoint
+	14, // 43: chronik.metadata.v1.RegisterBroker.damaged:type_name -> chronik.metadata.v1.DamagedRange
+	18, // 44: chronik.metadata.v1.AlterPartitions.partitions:type_name -> chronik.metadata.v1.Alteration
+	19, // 45: chronik.metadata.v1.Alteration.isr:type_name -> chronik.metadata.v1.Member
+	22, // 46: chronik.metadata.v1.AssignReplicas.partitions:type_name -> chronik.metadata.v1.Reassignment
+	24, // 47: chronik.metadata.v1.ElectLeaders.partitions:type_name -> chronik.metadata.v1.Election
+	30, // 48: chronik.metadata.v1.FinalizeFeatures.features:type_name -> chronik.metadata.v1.Feature
+	32, // 49: chronik.metadata.v1.ChangeAcls.removes:type_name -> chronik.metadata.v1.Acl
+	32, // 50: chronik.metadata.v1.ChangeAcls.adds:type_name -> chronik.metadata.v1.Acl
+	34, // 51: chronik.metadata.v1.ChangeCredentials.removes:type_name -> chronik.metadata.v1.Credential
+	34, // 52: chronik.metadata.v1.ChangeCredentials.sets:type_name -> chronik.metadata.v1.Credential
+	36, // 53: chronik.metadata.v1.ChangeQuotas.entities:type_name -> chronik.metadata.v1.QuotaChange
+	37, // 54: chronik.metadata.v1.QuotaChange.entity:type_name -> chronik.metadata.v1.QuotaEntity
+	39, // 55: chronik.metadata.v1.QuotaChange.sets:type_name -> chronik.metadata.v1.QuotaValue
+	38, // 56: chronik.metadata.v1.QuotaEntity.user:type_name -> chronik.metadata.v1.QuotaName
+	38, // 57: chronik.metadata.v1.QuotaEntity.client:type_name -> chronik.metadata.v1.QuotaName
+	38, // 58: chronik.metadata.v1.QuotaEntity.ip:type_name -> chronik.metadata.v1.QuotaName
+	41, // 59: chronik.metadata.v1.BeginRestore.source:type_name -> chronik.metadata.v1.RestoreSource
+	41, // 60: chronik.metadata.v1.Feed.source:type_name -> chronik.metadata.v1.RestoreSource
+	19, // 61: chronik.metadata.v1.Feed.filled:type_name -> chronik.metadata.v1.Member
+	47, // 62: chronik.metadata.v1.Snapshot.topics:type_name -> chronik.metadata.v1.Topic
+	50, // 63: chronik.metadata.v1.Snapshot.deleted:type_name -> chronik.metadata.v1.Deleted
+	51, // 64: chronik.metadata.v1.Snapshot.brokers:type_name -> chronik.metadata.v1.Broker
+	52, // 65: chronik.metadata.v1.Snapshot.broker_configs:type_name -> chronik.metadata.v1.BrokerConfigs
+	54, // 66: chronik.metadata.v1.Snapshot.proposers:type_name -> chronik.metadata.v1.Proposer
+	46, // 67: chronik.metadata.v1.Snapshot.recovery:type_name -> chronik.metadata.v1.Recovery
+	30, // 68: chronik.metadata.v1.Snapshot.features:type_name -> chronik.metadata.v1.Feature
+	53, // 69: chronik.metadata.v1.Snapshot.group_configs:type_name -> chronik.metadata.v1.GroupConfigs
+	32, // 70: chronik.metadata.v1.Snapshot.acls:type_name -> chronik.metadata.v1.Acl
+	34, // 71: chronik.metadata.v1.Snapshot.credentials:type_name -> chronik.metadata.v1.Credential
+	36, // 72: chronik.metadata.v1.Snapshot.quotas:type_name -> chronik.metadata.v1.QuotaChange
+	60, // 73: chronik.metadata.v1.Snapshot.archive:type_name -> chronik.metadata.v1.Archive
+	40, // 74: chronik.metadata.v1.Snapshot.restore:type_name -> chronik.metadata.v1.BeginRestore
+	69, // 75: chronik.metadata.v1.Snapshot.link:type_name -> chronik.metadata.v1.Link
+	5,  // 76: chronik.metadata.v1.Topic.configs:type_name -> chronik.metadata.v1.Config
+	49, // 77: chronik.metadata.v1.Topic.partitions:type_name -> chronik.metadata.v1.Partition
+	42, // 78: chronik.metadata.v1.Topic.feed:type_name -> chronik.metadata.v1.Feed
+	48, // 79: chronik.metadata.v1.Topic.hidden:type_name -> chronik.metadata.v1.Hidden
+	70, // 80: chronik.metadata.v1.Topic.mirror:type_name -> chronik.metadata.v1.TopicMirror
+	13, // 81: chronik.metadata.v1.Broker.listeners:type_name -> chronik.metadata.v1.Endpoint
+	14, // 82: chronik.metadata.v1.Broker.damaged:type_name -> chronik.metadata.v1.DamagedRange
+	5,  // 83: chronik.metadata.v1.BrokerConfigs.configs:type_name -> chronik.metadata.v1.Config
+	5,  // 84: chronik.metadata.v1.GroupConfigs.configs:type_name -> chronik.metadata.v1.Config
+	55, // 85: chronik.metadata.v1.Proposer.outcomes:type_name -> chronik.metadata.v1.Outcome
+	0,  // 86: chronik.metadata.v1.Outcome.verdict:type_name -> chronik.metadata.v1.Verdict
+	59, // 87: chronik.metadata.v1.SetArchiveHead.closed_gaps:type_name -> chronik.metadata.v1.ArchiveGap
+	59, // 88: chronik.metadata.v1.AddArchiveGaps.gaps:type_name -> chronik.metadata.v1.ArchiveGap
+	59, // 89: chronik.metadata.v1.Archive.gaps:type_name -> chronik.metadata.v1.ArchiveGap
+	64, // 90: chronik.metadata.v1.SetMirror.adopt:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
+	66, // 91: chronik.metadata.v1.StopMirrorPartitions.stops:type_name -> chronik.metadata.v1.MirrorStop
+	31, // 92: chronik.metadata.v1.CopyAccess.acls:type_name -> chronik.metadata.v1.ChangeAcls
+	35, // 93: chronik.metadata.v1.CopyAccess.quotas:type_name -> chronik.metadata.v1.ChangeQuotas
+	61, // 94: chronik.metadata.v1.Link.settings:type_name -> chronik.metadata.v1.SetMirror
+	32, // 95: chronik.metadata.v1.Link.acls:type_name -> chronik.metadata.v1.Acl
+	37, // 96: chronik.metadata.v1.Link.quotas:type_name -> chronik.metadata.v1.QuotaEntity
+	66, // 97: chronik.metadata.v1.TopicMirror.stops:type_name -> chronik.metadata.v1.MirrorStop
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5342,6 +6230,13 @@ func file_metadata_proto_init() {
 		(*Command_HideTopic)(nil),
 		(*Command_RevealTopic)(nil),
 		(*Command_AgeTrash)(nil),
+		(*Command_SetMirror)(nil),
+		(*Command_StopMirror)(nil),
+		(*Command_SwitchMirror)(nil),
+		(*Command_RaiseMirrorEpoch)(nil),
+		(*Command_StopMirrorPartitions)(nil),
+		(*Command_MoveGroups)(nil),
+		(*Command_CopyAccess)(nil),
 	}
 	file_metadata_proto_msgTypes[11].OneofWrappers = []any{
 		(*AlterConfigs_TopicId)(nil),
@@ -5354,7 +6249,7 @@ func file_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   60,
+			NumMessages:   70,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

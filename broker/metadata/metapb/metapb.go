@@ -23,7 +23,7 @@ import (
 
 // Format is the newest metadata format that this release supports. A node reads all formats up to it, and writes none
 // newer than the cluster's current one (RaiseFormat).
-const Format = 5
+const Format = 6
 
 // ReplicaFormat adds replicated partitions. A cluster moves to it as soon as every broker supports it.
 const ReplicaFormat = 2
@@ -38,6 +38,9 @@ const SecurityFormat = 4
 // BackupFormat adds the archive, hidden topics and restores. A new cluster starts with it. An older cluster moves to it
 // when it finalizes chronik.backup.version.
 const BackupFormat = 5
+
+// MirrorFormat adds the link to another cluster. An older cluster moves to it when it finalizes chronik.mirror.version.
+const MirrorFormat = 6
 
 // Limits of decoding.
 const (

@@ -35,8 +35,8 @@ type Config struct {
 	Replicated bool
 	// BulkWrites lets large batches bypass the WAL; see partition.BulkWriter.
 	BulkWrites bool
-	// Fed means that the log takes the batches of another cluster and no appends. Each replica of a fed log is filled
-	// on its own, so Replicated is not set.
+	// Fed means that the log takes the batches of another cluster and no appends. The replicas of a restored log are
+	// filled independently, so Replicated is not set. Those of a mirrored log follow their leader.
 	Fed bool
 	// FedBelow is the leader epoch below which batches were written by another cluster, or 0.
 	FedBelow int32

@@ -248,7 +248,7 @@ func (l *Log) checkAppendLocked(batches []incomingBatch, info AppendInfo) (*logs
 		return nil, err
 	}
 	if l.cfg.Load().Fed {
-		return nil, fmt.Errorf("append to %s, which is being restored: %w", l.name, ErrFencedLeaderEpoch)
+		return nil, fmt.Errorf("append to %s, which takes the batches of another cluster: %w", l.name, ErrFencedLeaderEpoch)
 	}
 	if info.LeaderEpoch < l.leaderEpoch {
 		return nil, fmt.Errorf("append to %s with leader epoch %d, the newest is %d: %w", l.name, info.LeaderEpoch,

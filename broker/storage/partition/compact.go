@@ -25,6 +25,8 @@ type CompactOptions struct {
 	Pace func(bytes int) error
 	// Done is called after a run that found work to do and completed it. It may be nil.
 	Done func(CompactResult)
+	// Limit, unless it is nil, is the offset from which the batches must stay as they are.
+	Limit *int64
 
 	// below, unless it is 0, makes the run clean exactly the records below this offset, whatever the settings say.
 	below int64
@@ -154,6 +156,9 @@ func (c *compactionRun) selectSegments() error {
 	l.mu.Unlock()
 	if err != nil {
 		return nil
+	}
+	if c.Limit != nil {
+		limit = min(limit, *c.Limit)
 	}
 	var total, dirty int64
 	oldest := int64(math.MaxInt64) // timestamp of the first uncleaned record

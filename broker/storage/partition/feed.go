@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -18,11 +19,61 @@ const anyLogEnd = -1
 func (l *Log) Feed(ex Excerpt, from int64, leaderEpoch int32, done func(end int64, err error)) {
 	err := l.followFeed(leaderEpoch)
 	if err == nil {
-		err = l.appendReplicated(ex, from, leaderEpoch, done)
+		err = l.appendReplicated(ex, from, leaderEpoch, l.checkFollowerLocked, done)
 	}
 	if err != nil {
 		done(l.LogEnd(), fmt.Errorf("feed %s: %w", l.name, err))
 	}
+}
+
+// FeedLeader is Feed for a log that leads in leaderEpoch and passes the batches on to its followers. They are committed
+// like any other records. It returns an error if the excerpt is rejected at once, and then does not call done.
+func (l *Log) FeedLeader(ex Excerpt, from int64, leaderEpoch int32, done func(end int64, err error)) error {
+	if err := l.appendReplicated(ex, from, leaderEpoch, l.checkFedLeaderLocked, done); err != nil {
+		return fmt.Errorf("feed %s: %w", l.name, err)
+	}
+	l.mu.Lock()
+	observer := l.waiters.observer
+	l.mu.Unlock()
+	if observer != nil {
+		observer.Appended()
+	}
+	return nil
+}
+
+// checkFedLeaderLocked rejects an excerpt unless the log is fed and leads in leaderEpoch. The takeover changes the
+// configuration under mu, so no fed batch can follow a batch of this cluster.
+func (l *Log) checkFedLeaderLocked(leaderEpoch int32) error {
+	if !l.cfg.Load().Fed || l.isFollower || leaderEpoch != l.leaderEpoch || leaderEpoch < l.minLeaderEpoch {
+		return fmt.Errorf("the log is not a fed leader in epoch %d: %w", leaderEpoch, ErrFencedLeaderEpoch)
+	}
+	return nil
+}
+
+// AwaitFed calls done when a fed leader has committed the offsets of a batch that its source has acknowledged. The
+// batch need not have arrived yet. done gets an error if the log stops leading or is taken over before it has.
+func (l *Log) AwaitFed(result Appended, leaderEpoch int32, done func(Appended, error)) {
+	l.mu.Lock()
+	err := cmp.Or(l.checkWritableLocked(), l.checkFedLeaderLocked(leaderEpoch))
+	ready := completions{{done, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart}, err}}
+	if err == nil {
+		original := logstate.BatchEntry{FirstOffset: result.Base, LastOffset: result.Last, Time: result.AppendTime}
+		ready = l.completeDuplicateLocked(&pendingWrite{result: result, done: done}, original, false)
+	}
+	l.mu.Unlock()
+	ready.run()
+}
+
+// FedEnd returns the offset at which the batches of another cluster end, or the log start if they have been deleted.
+func (l *Log) FedEnd() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.epochs {
+		if e.Epoch >= l.cfg.Load().FedBelow {
+			return e.Start
+		}
+	}
+	return l.logEnd
 }
 
 // FeedStart moves the log start of a fed log forward to an offset, and returns when that is durable. An offset after

@@ -44,12 +44,24 @@ func (l *Log) Follow(epoch int32) {
 // regardless of the high watermark. After an error the leader must resend from LogEnd. If the excerpt is rejected at
 // once, done runs on the caller's goroutine.
 func (l *Log) AppendReplicated(ex Excerpt, leaderEpoch int32, done func(end int64, err error)) {
-	if err := l.appendReplicated(ex, anyLogEnd, leaderEpoch, done); err != nil {
+	if err := l.appendReplicated(ex, anyLogEnd, leaderEpoch, l.checkFollowerLocked, done); err != nil {
 		done(l.LogEnd(), fmt.Errorf("append to follower %s: %w", l.name, err))
 	}
 }
 
-func (l *Log) appendReplicated(ex Excerpt, from int64, leaderEpoch int32, done func(end int64, err error)) error {
+// checkFollowerLocked rejects an excerpt unless the log follows in leaderEpoch.
+func (l *Log) checkFollowerLocked(leaderEpoch int32) error {
+	if !l.isFollower || leaderEpoch != l.leaderEpoch {
+		return fmt.Errorf("sent in leader epoch %d, the newest is %d, follower: %v: %w", leaderEpoch, l.leaderEpoch,
+			l.isFollower, ErrFencedLeaderEpoch)
+	}
+	return nil
+}
+
+// appendReplicated appends an excerpt unchanged, if checkRoleLocked accepts the leader epoch.
+func (l *Log) appendReplicated(
+	ex Excerpt, from int64, leaderEpoch int32, checkRoleLocked func(int32) error, done func(end int64, err error),
+) error {
 	batches, err := ex.validate(leaderEpoch)
 	if err != nil {
 		return err
@@ -66,9 +78,8 @@ func (l *Log) appendReplicated(ex Excerpt, from int64, leaderEpoch int32, done f
 		return err
 	}
 	// The epoch is checked under mu, so that a delayed excerpt from a deposed leader cannot be appended after Follow.
-	if !l.isFollower || leaderEpoch != l.leaderEpoch {
-		return fmt.Errorf("sent in leader epoch %d, the newest is %d, follower: %v: %w", leaderEpoch, l.leaderEpoch,
-			l.isFollower, ErrFencedLeaderEpoch)
+	if err := checkRoleLocked(leaderEpoch); err != nil {
+		return err
 	}
 	if from != anyLogEnd && from != l.logEnd {
 		return fmt.Errorf("the excerpt continues offset %d, the log ends at %d: %w", from, l.logEnd,

@@ -78,7 +78,13 @@ func (l *Log) MaxBatchBytes() int { return min(l.cfg.Load().MaxMessageBytes, wal
 func (l *Log) SetConfig(c logstate.Config) {
 	l.mu.Lock()
 	var ready completions
-	switch was := l.cfg.Swap(&c).Replicated; {
+	old := l.cfg.Swap(&c)
+	if old.Fed && !c.Fed {
+		// The offsets for which AwaitFed still waits will be given to other records.
+		ready = l.waiters.failAppends(ready, l.logEnd, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart},
+			fmt.Errorf("%s was taken over before the batch came back from its source: %w", l.name, ErrFencedLeaderEpoch))
+	}
+	switch was := old.Replicated; {
 	case c.Replicated && !was:
 		l.hwLimit = l.highWatermark
 	case was && !c.Replicated:
@@ -88,7 +94,7 @@ func (l *Log) SetConfig(c logstate.Config) {
 		if !l.isFollower {
 			l.beginEpochLocked(l.minLeaderEpoch)
 		}
-		ready = l.advanceHighWatermarkLocked(l.completeDeletionsLocked(nil))
+		ready = l.advanceHighWatermarkLocked(l.completeDeletionsLocked(ready))
 	}
 	l.mu.Unlock()
 	ready.run()

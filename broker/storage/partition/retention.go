@@ -81,10 +81,11 @@ func addDeletion(all []Deletion, d Deletion) []Deletion {
 
 // ApplyRetention enforces retention.bytes and, if byTime says that the clock can be trusted, retention.ms. It removes
 // entire segments by advancing the log start, and returns the removed ranges in order. It does nothing for an
-// internal topic, for a topic that is only compacted, and on a follower, whose leader moves the log start.
+// internal topic, for a topic that is only compacted, and on a follower or a fed log, whose leader or source moves the
+// log start.
 func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 	cfg := l.cfg.Load()
-	if !cfg.Delete || cfg.Internal {
+	if !cfg.Delete || cfg.Internal || cfg.Fed {
 		return nil
 	}
 	l.preloadTimestamps(cfg, now, byTime)

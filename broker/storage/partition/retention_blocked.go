@@ -21,7 +21,7 @@ type RetentionBlock struct {
 // ApplyRetention, it reads the batch headers of a reopened segment the first time that it examines it.
 func (l *Log) BlockedRetention(now int64) (block RetentionBlock, blocked bool) {
 	cfg := l.cfg.Load()
-	if !cfg.Delete || cfg.Internal || cfg.RetentionMs < 0 {
+	if !cfg.Delete || cfg.Internal || cfg.Fed || cfg.RetentionMs < 0 {
 		return block, false
 	}
 	l.filesMu.RLock()

@@ -43,6 +43,9 @@ const (
 
 // Dialer opens connections to brokers.
 type Dialer struct {
+	// FileHint says how to supply a properties file, as in "using --command-config". The default suits the commands.
+	FileHint string
+
 	file     string // path of the properties file; empty means none, and plaintext connections
 	settings config.ClientSecurity
 	tls      *tls.Config    // nil for plaintext
@@ -186,6 +189,9 @@ func (d *Dialer) verifyChain(s tls.ConnectionState) error {
 
 // Bootstrap returns the file's bootstrap.servers, or "" if it is not set.
 func (d *Dialer) Bootstrap() string { return d.settings.Bootstrap }
+
+// Authenticates reports whether the client proves an identity, by SASL or with a certificate.
+func (d *Dialer) Authenticates() bool { return d.sasl != nil || d.subject != "" }
 
 // User returns the client's principal name without the "User:" prefix, or "" if the client cannot determine it.
 func (d *Dialer) User() string {

@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -227,8 +228,8 @@ func (d *Dialer) explainMismatch(address string, l listenerInfo) error {
 		if l.sasl {
 			credentials = " and your credentials"
 		}
-		next = fmt.Sprintf("pass a properties file with security.protocol=%s%s using --command-config or %s",
-			required, credentials, EnvCommandConfig)
+		next = fmt.Sprintf("pass a properties file with security.protocol=%s%s %s", required, credentials,
+			cmp.Or(d.FileHint, "using --command-config or "+EnvCommandConfig))
 	}
 	return exit.Errorf(exit.Denied, "%s %s; %s", address, description, next)
 }

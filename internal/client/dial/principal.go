@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/broker/operation"
 )
 
 // Principal returns the name under which the broker at address, a comma-separated list, authorizes this client. The
@@ -33,9 +33,9 @@ func (d *Dialer) queryPrincipal(ctx context.Context, address string) string {
 		return ""
 	}
 	defer client.Close()
-	resp, err := kafka.NewPrincipalQuery().RequestWith(ctx, client)
+	resp, err := operation.NewPrincipalQuery().RequestWith(ctx, client)
 	if err != nil {
 		return ""
 	}
-	return kafka.ParsePrincipal(resp)
+	return operation.ParsePrincipal(resp)
 }

@@ -1,4 +1,4 @@
-package kafka
+package operation
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
@@ -19,10 +19,10 @@ func ParsePrincipal(resp *kmsg.ApiVersionsResponse) string {
 	return string(principalField(&resp.UnknownTags))
 }
 
-// attachPrincipal adds the client's principal to the response if the request asks for it.
-func (c *conn) attachPrincipal(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
-	if len(principalField(&req.UnknownTags)) > 0 && c.principal() != "" {
-		resp.UnknownTags.Set(principalTag, []byte(c.principal()))
+// AttachPrincipal adds the client's principal to the response if the request asks for it.
+func AttachPrincipal(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse, principal string) {
+	if len(principalField(&req.UnknownTags)) > 0 && principal != "" {
+		resp.UnknownTags.Set(principalTag, []byte(principal))
 	}
 }
 

@@ -1,0 +1,96 @@
+package mirror
+
+import (
+	"maps"
+	"slices"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/security/quota"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// accessPerCommand is the number of ACLs or quotas in one metadata command.
+const accessPerCommand = 100
+
+// planAccess plans the ACLs and quotas. It removes only what the link has created. After the first promotion it changes
+// nothing, because the operator then revokes permissions on the source that clients still need here.
+func (p *settingsPlan) planAccess(access *sourceAccess) {
+	var missing []string
+	for _, user := range access.users {
+		if p.image.Credentials[metadata.CredentialKey{User: user, Mechanism: metadata.ScramSHA256}] == nil &&
+			p.image.Credentials[metadata.CredentialKey{User: user, Mechanism: metadata.ScramSHA512}] == nil {
+			missing = append(missing, user)
+		}
+	}
+	if slices.Sort(missing); len(missing) > 0 {
+		p.note("passwords cannot be read from the source, and these SCRAM users are missing here: %s; next: %s",
+			humanize.FirstFew(missing, 20), advice.Command("user set", missing[0]))
+	}
+	if !p.link.Promoted {
+		p.planACLs(access.acls)
+		p.planQuotas(access.quotas)
+	}
+}
+
+func (p *settingsPlan) planACLs(all []acl.Binding) {
+	theirs, ours := map[acl.Binding]bool{}, map[acl.Binding]bool{}
+	for _, b := range p.image.ACLs.All() {
+		ours[b] = true
+	}
+	var adds, removes []acl.Binding
+	for _, b := range acl.NewList(all).All() {
+		if reason := b.InvalidReason(); reason != "" {
+			p.note("the ACL %v %v on %v %.200q for %.200q does not carry over: %s", b.Permission, b.Operation,
+				b.Resource, b.Name, b.Principal, reason)
+		} else if theirs[b] = true; !ours[b] {
+			adds = append(adds, b)
+		}
+	}
+	for _, b := range p.link.ACLs.All() {
+		if !theirs[b] {
+			removes = append(removes, b)
+		}
+	}
+	for chunk := range slices.Chunk(adds, accessPerCommand) {
+		p.commands = append(p.commands, &metapb.CopyAccess{Acls: &metapb.ChangeAcls{Adds: metadata.EncodeACLs(chunk)}})
+	}
+	for chunk := range slices.Chunk(removes, accessPerCommand) {
+		p.commands = append(p.commands, &metapb.CopyAccess{Acls: &metapb.ChangeAcls{Removes: metadata.EncodeACLs(chunk)}})
+	}
+}
+
+func (p *settingsPlan) planQuotas(all map[metadata.QuotaEntity]map[string]float64) {
+	entities := slices.Concat(slices.Collect(maps.Keys(all)), slices.Collect(maps.Keys(p.link.Quotas)))
+	slices.SortFunc(entities, metadata.CompareQuotas)
+	var changes []*metapb.QuotaChange
+	for _, entity := range slices.Compact(entities) {
+		theirs, ours, change := all[entity], p.image.Quotas[entity], &metapb.QuotaChange{Entity: entity.Encode()}
+		if ours != nil && !p.link.Quotas[entity] {
+			if !maps.Equal(ours, theirs) {
+				p.note("the quota of %s does not carry over, because this cluster has its own", entity)
+			}
+			continue
+		}
+		for _, key := range slices.Sorted(maps.Keys(theirs)) {
+			if err := quota.Check(entity, key, theirs[key]); err != nil {
+				p.note("a quota of %s does not carry over: %v", entity, err)
+			} else if value, isSet := ours[key]; !isSet || value != theirs[key] {
+				change.Sets = append(change.Sets, &metapb.QuotaValue{Key: key, Value: theirs[key]})
+			}
+		}
+		for _, key := range slices.Sorted(maps.Keys(ours)) {
+			if _, isSet := theirs[key]; !isSet {
+				change.Deletes = append(change.Deletes, key)
+			}
+		}
+		if len(change.Sets)+len(change.Deletes) > 0 {
+			changes = append(changes, change)
+		}
+	}
+	for chunk := range slices.Chunk(changes, accessPerCommand) {
+		p.commands = append(p.commands, &metapb.CopyAccess{Quotas: &metapb.ChangeQuotas{Entities: chunk}})
+	}
+}

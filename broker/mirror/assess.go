@@ -1,0 +1,434 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// maxOffsetsAge is how old the group offsets may be for a promotion.
+const maxOffsetsAge = 15 * time.Second
+
+// stateNames maps the stored states to those of the API.
+var stateNames = map[metadata.MirrorState]operation.TopicState{
+	metadata.Mirroring: operation.Mirroring, metadata.Holding: operation.Holding,
+	metadata.Promoted: operation.WasPromoted, metadata.WritingBack: operation.WritingBack,
+	metadata.Detached: operation.Detached, metadata.Reverting: operation.Reverting,
+	metadata.Reverted: operation.WasReverted,
+}
+
+// criteria say which promotion is assessed.
+type criteria struct {
+	topics    metadata.NamePattern
+	idle      time.Duration
+	writeBack bool
+}
+
+// assessment derives the status of a link from the metadata and the reports of the nodes.
+type assessment struct {
+	image      *metadata.Image
+	criteria   criteria
+	reports    []report
+	partitions map[ident.TopicPartition]*partitionReport
+	selected   []*metadata.Topic // the topics of the link that the criteria select
+	status     operation.Mirror
+}
+
+// describeLink returns the part of the status that the metadata has.
+func describeLink(image *metadata.Image) operation.Mirror {
+	s := operation.Mirror{
+		TopicStates: []operation.MirrorTopic{}, GroupStates: []operation.MirrorGroup{},
+		Problems: []operation.MirrorProblem{}, Notes: []string{},
+		MirrorLag: operation.MirrorLag{LagMS: -1, OffsetsAgeMS: -1},
+	}
+	link := image.Link
+	if link == nil {
+		return s
+	}
+	s.Exists, s.MirrorSettings, s.Stopped, s.Complete = true, settingsOf(link), link.Stopped, link.Complete
+	for _, t := range image.LinkedTopics() {
+		topic := operation.MirrorTopic{
+			Name: t.Name, State: stateNames[t.Mirror.State], Partitions: len(t.Partitions), Stopped: len(t.Mirror.Stops),
+			LagMS: -1,
+		}
+		if t.Mirror.In(metadata.WritingBack) {
+			topic.WriteBackUntil = time.UnixMilli(t.Mirror.WriteBackUntilMS).UTC()
+		}
+		s.TopicStates = append(s.TopicStates, topic)
+	}
+	return s
+}
+
+func settingsOf(link *metadata.Link) operation.MirrorSettings {
+	return operation.MirrorSettings{
+		From: link.Source, SourceClusterID: link.SourceClusterID, Topics: link.Topics.Text, Groups: link.Groups.Text,
+		ForwardWrites: link.ForwardWrites, Rate: link.Rate,
+	}
+}
+
+// assess returns the assessment of a cluster that has a link. Its problems are not abridged yet.
+func assess(image *metadata.Image, reports []report, c criteria) *assessment {
+	a := &assessment{
+		image: image, criteria: c, reports: reports, status: describeLink(image),
+		partitions: map[ident.TopicPartition]*partitionReport{},
+	}
+	for _, r := range reports {
+		for i := range r.Partitions {
+			// During a change of the leader, two nodes may report a partition.
+			p := &r.Partitions[i]
+			if t := image.TopicsByID[p.TopicID]; t != nil && int(p.Partition) < len(t.Partitions) &&
+				t.Partitions[p.Partition].Leader == r.Node {
+				a.partitions[p.TopicPartition] = p
+			}
+		}
+	}
+	a.status.LagMS = 0
+	for i, t := range image.LinkedTopics() {
+		isSelected := c.topics.Matches(t.Name)
+		if isSelected {
+			a.selected = append(a.selected, t)
+		}
+		a.assessTopic(t, &a.status.TopicStates[i], isSelected && !image.Link.Stopped)
+	}
+	if image.Link.Stopped {
+		a.addStopped()
+	} else {
+		a.assessNodes()
+	}
+	a.assessGroups()
+	a.status.Progress = estimateProgress(image, reports)
+	return a
+}
+
+func (a *assessment) add(kind operation.MirrorProblemKind, next advice.Step, format string, args ...any) {
+	a.status.Problems = append(a.status.Problems, newProblem(kind, next, format, args...))
+}
+
+// addPartition adds a problem whose text begins with the name of a partition.
+func (a *assessment) addPartition(
+	kind operation.MirrorProblemKind, t *metadata.Topic, index int, next advice.Step, format string, args ...any,
+) {
+	name := logstate.DirName(t.Name, int32(index))
+	p := newProblem(kind, next, "%s: %s", name, fmt.Sprintf(format, args...))
+	p.Topic, p.Partition = t.Name, name
+	a.status.Problems = append(a.status.Problems, p)
+}
+
+func (a *assessment) note(format string, args ...any) {
+	a.status.Notes = append(a.status.Notes, fmt.Sprintf(format, args...))
+}
+
+// has reports whether a selected topic is in one of the states.
+func (a *assessment) has(states ...metadata.MirrorState) bool {
+	return slices.ContainsFunc(a.selected, func(t *metadata.Topic) bool { return t.Mirror.In(states...) })
+}
+
+// needsSource reports whether the link still has work to do on the source. Otherwise that may have been shut down.
+func needsSource(image *metadata.Image) bool {
+	return image.Link.IsRunning() && (!image.Link.Complete ||
+		slices.ContainsFunc(image.LinkedTopics(), func(t *metadata.Topic) bool { return t.Mirror.CopiesOffsets() }))
+}
+
+func (a *assessment) addStopped() {
+	if a.has(metadata.Reverted) {
+		a.add(operation.LinkStopped, advice.Manual("delete the topics here when you no longer need them"),
+			"the link has been reverted, and its topics are read-only here")
+		return
+	}
+	a.add(operation.LinkStopped, startStep.Because("to resume it"), "the link is stopped, and its topics are read-only")
+}
+
+// worseLag returns the greater of two lags, of which an unknown one is the greatest.
+func worseLag(a, b int64) int64 {
+	if a < 0 || b < 0 {
+		return -1
+	}
+	return max(a, b)
+}
+
+// missingRecords returns the number of offsets by which a partition's copy is known to be behind.
+func missingRecords(t *metadata.Topic, p *partitionReport) int64 {
+	switch {
+	case p.SourceEnd < 0 || !t.Mirror.CopiesOffsets():
+		return 0
+	case t.Mirror.IsFed():
+		return max(0, p.SourceEnd-p.Committed)
+	}
+	return max(0, p.Committed-p.SourceEnd)
+}
+
+// assessTopic fills in the status of a topic, and adds its problems if hasProblems is set.
+func (a *assessment) assessTopic(t *metadata.Topic, status *operation.MirrorTopic, hasProblems bool) {
+	status.LagMS, status.Stopped = 0, 0
+	for i := range t.Partitions {
+		p := a.partitions[ident.TopicPartition{TopicID: t.ID, Partition: int32(i)}]
+		stop := stopOf(t, int32(i), p)
+		if stop != nil {
+			status.Stopped++
+		}
+		if p == nil && t.Mirror.CopiesOffsets() {
+			status.LagMS = -1
+		} else if t.Mirror.CopiesOffsets() {
+			status.LagMS, status.LagRecords = worseLag(status.LagMS, p.LagMS), status.LagRecords+missingRecords(t, p)
+		}
+		if p != nil && p.Missed != "" {
+			a.note("%s", p.Missed)
+		}
+		switch {
+		case !hasProblems:
+		case stop != nil:
+			a.addPartition(operation.PartitionStopped, t, i, stoppedStep(t.Name, stop.Cause), "stopped: %s", stop.Reason)
+		case !t.Mirror.CopiesOffsets():
+		case p == nil:
+			a.addPartition(operation.MirrorUnknown, t, i, clusterStep, "it has no leader here that responds")
+		default:
+			a.assessPartition(t, i, p)
+		}
+	}
+	a.status.LagMS, a.status.LagRecords = worseLag(a.status.LagMS, status.LagMS), a.status.LagRecords+status.LagRecords
+	if hasProblems && t.Mirror.In(metadata.Reverting) {
+		a.add(operation.RevertUnfinished, revertStep.Because("to complete it"),
+			"topic %s accepts no writes, because a revert has begun", t.Name)
+	}
+}
+
+// stopOf returns why a partition is stopped, or nil. p may be nil.
+func stopOf(t *metadata.Topic, index int32, p *partitionReport) *metadata.MirrorStop {
+	switch stop, isStopped := t.Mirror.Stops[index]; {
+	case isStopped:
+		return &stop
+	case p == nil:
+		return nil
+	case p.Stop != nil && isCurrentStop(p.Stop.Cause, t):
+		return p.Stop
+	case p.IsGone && t.Mirror.CopiesOffsets():
+		// This is not stored, because the partition continues if the topic shows again.
+		cause := metadata.Diverged
+		if !t.Mirror.IsFed() {
+			cause = metadata.WriteBackRejected
+		}
+		return &metadata.MirrorStop{Cause: cause, Reason: fmt.Sprintf("the source shows no topic with this ID, because "+
+			"it was deleted or the link's user has lost Describe on it; %s may exist only here",
+			humanize.Count(p.End-p.Start, "record"))}
+	}
+	return nil
+}
+
+// isBehind reports whether the lag of a partition is unknown or above a limit.
+func (p *partitionReport) isBehind(limit time.Duration) bool {
+	return p.LagMS < 0 || p.LagMS > limit.Milliseconds()
+}
+
+// describeLag says how far a partition is behind, and why.
+func describeLag(t *metadata.Topic, p *partitionReport) string {
+	subject := "the copy"
+	if !t.Mirror.IsFed() {
+		subject = "the write-back"
+	}
+	text := subject + " has not heard from the source yet"
+	if missing := missingRecords(t, p); missing > 0 && p.LagMS >= 0 {
+		text = fmt.Sprintf("%s is %s and %s behind", subject, formatMS(p.LagMS), humanize.Count(missing, "record"))
+	} else if p.LagMS >= 0 {
+		text = fmt.Sprintf("%s was last known to be complete %s ago", subject, formatMS(p.LagMS))
+	}
+	if p.Obstacle != "" {
+		text += ": " + p.Obstacle
+	}
+	return text
+}
+
+// isSourceFailing reports whether the node that has sent a report of a partition cannot use the source.
+func (a *assessment) isSourceFailing(t *metadata.Topic, index int) bool {
+	return slices.ContainsFunc(a.reports, func(r report) bool {
+		return r.Node == t.Partitions[index].Leader && r.SourceError != ""
+	})
+}
+
+func (a *assessment) assessPartition(t *metadata.Topic, index int, p *partitionReport) {
+	switch {
+	case a.isSourceFailing(t, index):
+		return // the node's problem says it all
+	case p.isBehind(maxLag) || !p.HasCaughtUp:
+		next := waitStep
+		if p.Obstacle != "" {
+			next = sourceStep
+		}
+		a.addPartition(operation.PartitionBehind, t, index, next, "%s", describeLag(t, p))
+		return
+	case !t.Mirror.IsFed():
+		return
+	}
+	if p.WrittenMS >= 0 && p.WrittenMS < a.criteria.idle.Milliseconds() {
+		next := advice.Manual("point it at this cluster").Then(promoteStep)
+		if !a.image.Link.ForwardWrites {
+			next = advice.Manual("stop it, or move it here with forwarded writes").Then(promoteStep)
+		}
+		switch ago := formatMS(p.WrittenMS); {
+		case p.Writer == unknownProducer:
+			a.addPartition(operation.SourceWritten, t, index, waitStep,
+				"the source got a write %s ago, and it is unknown whether this cluster has forwarded it", ago)
+		case p.Writer < 0:
+			a.addPartition(operation.SourceWritten, t, index, next,
+				"a producer without an ID still writes to the source (%s ago)", ago)
+		default:
+			a.addPartition(operation.SourceWritten, t, index, next,
+				"producer %d still writes to the source (%s ago)", p.Writer, ago)
+		}
+	}
+	if len(p.Transactions) > 0 {
+		a.addPartition(operation.SourceTransaction, t, index,
+			advice.Manual("stop that application, and wait until the source has ended the transaction").Then(promoteStep),
+			"producer %d has a transaction open on the source since offset %d", p.Transactions[0].ProducerID,
+			p.Transactions[0].FirstOffset)
+	}
+}
+
+// assessNodes adds what the nodes report about the source, the settings and the group offsets.
+func (a *assessment) assessNodes() {
+	isNeeded, hasSettings, isFailing := needsSource(a.image), a.image.Link.Complete, false
+	age, obstacle, leftOut := int64(0), "", []string(nil)
+	for _, r := range a.reports {
+		switch {
+		case r.Failure != "":
+			a.add(operation.MirrorUnknown, clusterStep, "node %d does not report on the link: %s", r.Node, r.Failure)
+		case r.SourceError != "" && isNeeded:
+			isFailing = true
+			a.add(operation.SourceFailing, sourceStep, "node %d cannot use the source: %s", r.Node, r.SourceError)
+		case r.SourceError != "":
+			a.note("node %d cannot watch the source for other writes: %s", r.Node, r.SourceError)
+		}
+		if r.Settings != nil {
+			hasSettings = true
+			a.status.Notes = append(a.status.Notes, r.Settings.Notes...)
+			for _, p := range r.Settings.Problems {
+				if (p.Topic == "" || a.criteria.topics.Matches(p.Topic)) && r.SourceError == "" {
+					a.status.Problems = append(a.status.Problems, p)
+				}
+			}
+		}
+		if r.Failure == "" && worseLag(age, r.OffsetsAgeMS) != age {
+			age, obstacle = r.OffsetsAgeMS, r.OffsetsObstacle
+		}
+		leftOut = append(leftOut, r.LeftOut...)
+	}
+	if !isNeeded {
+		return
+	}
+	offsets := a.image.Topics[metadata.OffsetsTopic]
+	if offsets == nil || slices.ContainsFunc(offsets.Partitions, func(p metadata.Partition) bool { return p.Leader < 0 }) {
+		age, obstacle = -1, "some groups have no coordinator here"
+	}
+	if a.status.OffsetsAgeMS = age; isFailing {
+		return
+	}
+	if !hasSettings {
+		a.add(operation.MirrorUnknown, waitStep, "the active controller has not compared the topics of both sides yet")
+	}
+	if age < 0 || age > maxOffsetsAge.Milliseconds() {
+		a.add(operation.OffsetsBehind, waitStep, "%s", describeOffsets(age, obstacle))
+	}
+	if slices.Sort(leftOut); len(leftOut) > 0 {
+		a.note("group offsets do not wait for %s, and are capped at the ends of these partitions",
+			humanize.FirstFew(slices.Compact(leftOut), 5))
+	}
+}
+
+func describeOffsets(ageMS int64, obstacle string) string {
+	text := "the group offsets have not been copied yet"
+	if ageMS >= 0 {
+		text = "the group offsets are " + formatMS(ageMS) + " old"
+	}
+	if obstacle != "" {
+		text += ": " + obstacle
+	}
+	return text
+}
+
+// assessGroups lists the groups, and adds those that would be left behind on the source.
+func (a *assessment) assessGroups() {
+	link, groups := a.image.Link, map[string]groupReport{}
+	for _, name := range link.MovedGroups {
+		groups[name] = groupReport{Name: name}
+	}
+	for _, r := range a.reports {
+		for _, g := range r.Groups {
+			if g.IsListed || g.Waiting != "" {
+				groups[g.Name] = g
+			}
+		}
+	}
+	var shared []string
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		g, hasMoved := groups[name], link.HasMoved(name)
+		if g.IsShare {
+			shared = append(shared, name)
+			continue
+		}
+		if hasMoved {
+			g.Waiting = ""
+		}
+		a.status.GroupStates = append(a.status.GroupStates,
+			operation.MirrorGroup{Name: name, Moved: hasMoved, OnSource: g.HasMembers, Waiting: g.Waiting})
+		// A consumer that has not committed yet may read any topic.
+		reads := g.IsConsumer && len(g.Topics) == 0 && a.criteria.topics.Text == "" && a.has(metadata.Mirroring)
+		for _, topic := range g.Topics {
+			t := a.image.Topics[topic]
+			reads = reads || (t != nil && t.Mirror.In(metadata.Mirroring) && a.criteria.topics.Matches(topic))
+		}
+		if g.HasMembers && hasMoved {
+			a.note("group %.200q has moved, but has members on the source again; their offsets are not copied", name)
+		}
+		if g.HasMembers && reads && !a.criteria.writeBack {
+			p := newProblem(operation.GroupOnSource,
+				advice.Manual("point its consumers at this cluster, or promote with --write-back").Then(promoteStep),
+				"group %.200q still has members on the source", name)
+			p.Group = name
+			a.status.Problems = append(a.status.Problems, p)
+		}
+	}
+	if len(shared) > 0 {
+		a.note("the positions of share groups do not carry over: %s", humanize.FirstFew(shared, 5))
+	}
+}
+
+// estimateProgress describes the first copy, or returns nil if none is running.
+func estimateProgress(image *metadata.Image, reports []report) *operation.CopyProgress {
+	progress := &operation.CopyProgress{SecondsLeft: -1}
+	var copiedOffsets, unmeasured int64
+	isRunning := false
+	for _, r := range reports {
+		progress.BytesPerSecond += r.BytesPerSecond
+		for i := range r.Partitions {
+			p := &r.Partitions[i]
+			t := image.TopicsByID[p.TopicID]
+			if t == nil || !t.Mirror.In(metadata.Mirroring) || stopOf(t, p.Partition, p) != nil {
+				continue
+			}
+			offsets, missing := p.End-p.Start, max(0, p.SourceEnd-p.End)
+			isRunning = isRunning || (!p.HasCaughtUp && missing > 0)
+			progress.Bytes, copiedOffsets = progress.Bytes+p.Bytes, copiedOffsets+offsets
+			if progress.TotalBytes += p.Bytes; offsets > 0 && p.Bytes > 0 {
+				progress.TotalBytes += int64(float64(missing) * float64(p.Bytes) / float64(offsets))
+			} else {
+				unmeasured += missing
+			}
+		}
+	}
+	if !isRunning || !image.Link.IsRunning() {
+		return nil
+	}
+	progress.TotalBytes += int64(float64(unmeasured) * float64(progress.Bytes) / float64(cmp.Or(copiedOffsets, 1)))
+	if progress.BytesPerSecond > 0 {
+		progress.SecondsLeft = (progress.TotalBytes - progress.Bytes) / progress.BytesPerSecond
+	}
+	return progress
+}

@@ -1,0 +1,90 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// The next steps that several problems share.
+var (
+	statusStep  = advice.Command("mirror status")
+	startStep   = advice.Command("mirror start")
+	stopStep    = advice.Command("mirror stop")
+	promoteStep = advice.Command("mirror promote")
+	revertStep  = advice.Command("mirror revert")
+	clusterStep = advice.Command("cluster status")
+	sourceStep  = advice.Manual("check the source, its ACLs and %s; the link retries by itself", config.MirrorClientFile)
+	waitStep    = advice.Manual("wait").Then(statusStep)
+)
+
+// promoteTopicStep returns the command that promotes one topic.
+func promoteTopicStep(topic string) advice.Step {
+	return promoteStep.Flag("--topics", regexp.QuoteMeta(topic))
+}
+
+// stoppedStep returns the next step for a partition that is stopped.
+func stoppedStep(topic string, cause metadata.StopCause) advice.Step {
+	keep := promoteTopicStep(topic).Switch("--force")
+	switch cause {
+	case metadata.Unreadable:
+		return advice.Manual("repair the partition on the source, or let another replica lead it").Then(startStep)
+	case metadata.MissedDeletions:
+		return advice.Command("topic delete", topic).Because("to copy it again; the source's delete.retention.ms " +
+			"must be longer than the copy takes")
+	case metadata.OtherWrites:
+		return advice.Manual("stop that client, and copy the records that you need from the source").Then(stopStep)
+	case metadata.WriteBackRejected:
+		return advice.Manual("remove the cause on the source").Then(startStep)
+	}
+	return keep.Because("to keep this cluster's records; to discard them and follow the source, delete the topic here")
+}
+
+func newProblem(kind operation.MirrorProblemKind, next advice.Step, format string, args ...any) operation.MirrorProblem {
+	return operation.MirrorProblem{Kind: kind, Text: fmt.Sprintf(format, args...), Next: next.String()}
+}
+
+// problemOrder lists the kinds so that a cause comes before its effects.
+var problemOrder = []operation.MirrorProblemKind{
+	operation.LinkStopped, operation.SourceFailing, operation.MirrorUnknown, operation.PartitionStopped,
+	operation.TopicNotCopied, operation.PartitionBehind, operation.OffsetsBehind, operation.SourceWritten,
+	operation.SourceTransaction, operation.GroupOnSource, operation.GroupRunning, operation.NotWrittenBack,
+	operation.RevertUnfinished,
+}
+
+// maxProblemsPerKind limits how many problems of one kind are described individually.
+const maxProblemsPerKind = 10
+
+// abridge orders problems by kind, and replaces the excess of each kind with one that counts it. The result is not nil.
+func abridge(all []operation.MirrorProblem) []operation.MirrorProblem {
+	slices.SortStableFunc(all, func(a, b operation.MirrorProblem) int {
+		return cmp.Compare(slices.Index(problemOrder, a.Kind), slices.Index(problemOrder, b.Kind))
+	})
+	result := []operation.MirrorProblem{}
+	for all = slices.Compact(all); len(all) > 0; {
+		n := slices.IndexFunc(all, func(p operation.MirrorProblem) bool { return p.Kind != all[0].Kind })
+		if n < 0 {
+			n = len(all)
+		}
+		result = append(result, all[:min(n, maxProblemsPerKind)]...)
+		if rest := n - maxProblemsPerKind; rest > 0 {
+			result = append(result, newProblem(all[0].Kind, advice.Manual("resolve those above").Then(statusStep),
+				"there are %d more problems of the kind %s", rest, all[0].Kind))
+		}
+		all = all[n:]
+	}
+	return result
+}
+
+// formatMS formats milliseconds for a message.
+func formatMS(ms int64) string {
+	return humanize.Duration((time.Duration(ms) * time.Millisecond).Seconds())
+}

@@ -1,0 +1,116 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/operation"
+)
+
+const settingsInterval = 5 * time.Second
+
+// settingsOutcome is what a round of copying topics and settings has found.
+type settingsOutcome struct {
+	Notes    []string
+	Problems []operation.MirrorProblem
+}
+
+// runSettings copies topics, settings, ACLs and quotas while this node is the active controller.
+func (w *worker) runSettings() {
+	var dueAt time.Time
+	var followed *metapb.SetMirror
+	for w.sleep(retryPause, nil) {
+		link := w.Meta.Image().Link
+		if !link.IsRunning() || w.Meta.Controller() != w.NodeID {
+			w.settings.Store(nil)
+			dueAt = time.Time{}
+			w.sleep(tickInterval, nil)
+			continue
+		}
+		if settings := link.Settings(); time.Now().Before(dueAt) && settings.Topics == followed.GetTopics() {
+			continue
+		} else if followed = settings; !w.source.current().isUsable() {
+			continue // the view has the error
+		}
+		outcome := w.copySettings(w.ctx)
+		w.settings.Store(&outcome)
+		dueAt = time.Now().Add(settingsInterval)
+	}
+}
+
+// copySettings makes one round. Several nodes may do so at once, because the commands that would conflict are rejected.
+func (w *worker) copySettings(ctx context.Context) settingsOutcome {
+	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
+	defer cancel()
+	plan, _, err := w.planSettings(ctx, w.source, w.Meta.Image().Link)
+	if err != nil {
+		return settingsOutcome{Problems: []operation.MirrorProblem{newProblem(operation.SourceFailing, sourceStep,
+			"topics and settings are not copied: %v", err)}}
+	}
+	for _, theirs := range plan.adoptable {
+		plan.notCopied(theirs.name, startStep.Because("to make it read-only here and follow the source"),
+			"both sides take its writes")
+	}
+	w.commitPlan(ctx, plan)
+	return settingsOutcome{plan.notes, plan.problems}
+}
+
+// planSettings reads the source, and returns the plan for a link with the given settings.
+func (m *Mirror) planSettings(ctx context.Context, s *source, link *metadata.Link) (*settingsPlan, *sourceAccess, error) {
+	if !link.IsRunning() || link.Complete {
+		return newSettingsPlan(m.Meta.Image(), link, m.Meta.Config()), &sourceAccess{}, nil
+	}
+	if err := s.refresh(ctx); err != nil {
+		return nil, nil, err
+	}
+	topics := followedTopics(m.Meta.Image(), link, s.current())
+	settings, err := s.describeTopics(ctx, topics)
+	if err != nil {
+		return nil, nil, err
+	}
+	access, accessErr := s.readAccess(ctx)
+	plan := newSettingsPlan(m.Meta.Image(), link, m.Meta.Config())
+	plan.planTopics(topics, settings)
+	// Topics are copied even if the ACLs cannot be.
+	if accessErr != nil {
+		plan.problems = append(plan.problems, newProblem(operation.SourceFailing, sourceStep, "%v", accessErr))
+	} else {
+		plan.planAccess(access)
+	}
+	return plan, access, nil
+}
+
+// commitPlan commits the commands of a plan, and adds a problem for each one that fails.
+func (m *Mirror) commitPlan(ctx context.Context, plan *settingsPlan) {
+	if plan.link.IsRunning() && !plan.link.Complete {
+		if err := m.opts.EnsureOffsetsTopic(ctx); err != nil {
+			plan.problems = append(plan.problems, newProblem(operation.OffsetsBehind, clusterStep,
+				"group offsets are not copied: %v", err))
+		}
+	}
+	for i, outcome := range m.Meta.CommitAll(ctx, plan.commands) {
+		image := m.Meta.Image()
+		switch c := plan.commands[i].(type) {
+		case *metapb.CreateTopic:
+			if outcome.Err == nil {
+				m.Logger.Info("the mirror has created a topic", "topic", c.Name, "partitions", len(c.Partitions))
+			} else if image.TopicsByID[[16]byte(c.Id)] == nil {
+				plan.notCopied(c.Name, clusterStep, "%v", outcome.Err)
+			}
+		case *metapb.CreatePartitions:
+			if t := image.TopicsByID[[16]byte(c.Id)]; t != nil && len(t.Partitions) == int(c.First) {
+				plan.notCopied(t.Name, clusterStep, "its new partitions cannot be created: %v", outcome.Err)
+			}
+		default:
+			if outcome.Err != nil && image.Link.IsRunning() && !image.Link.Promoted {
+				plan.problems = append(plan.problems, operation.MirrorProblem{
+					Kind: operation.TopicNotCopied, Next: clusterStep.String(),
+					Text: fmt.Sprintf("settings, ACLs or quotas are not copied: %v", outcome.Err),
+				})
+			}
+		}
+	}
+}

@@ -1,0 +1,258 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"google.golang.org/protobuf/proto"
+
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// settingsPlan makes the metadata of this cluster match the source's.
+type settingsPlan struct {
+	// image is a copy of the metadata that has the planned topics too, so that their replicas are balanced together.
+	image metadata.Image
+	link  *metadata.Link
+	cfg   *config.Config
+
+	commands  []proto.Message
+	created   []*metapb.CreateTopic
+	adoptable []*sourceTopic      // topics of this cluster that the source has taken over
+	skipped   map[string][]string // by setting that chronik rejects: the topics that have it
+	notes     []string
+	problems  []operation.MirrorProblem
+}
+
+func newSettingsPlan(image *metadata.Image, link *metadata.Link, cfg *config.Config) *settingsPlan {
+	p := &settingsPlan{image: *image, link: link, cfg: cfg, skipped: map[string][]string{}}
+	p.image.Topics, p.image.TopicsByID = maps.Clone(image.Topics), maps.Clone(image.TopicsByID)
+	return p
+}
+
+func (p *settingsPlan) note(format string, args ...any) {
+	p.notes = append(p.notes, fmt.Sprintf(format, args...))
+}
+
+// notCopied records why a topic of the source is not copied.
+func (p *settingsPlan) notCopied(topic string, next advice.Step, format string, args ...any) {
+	p.problems = append(p.problems, operation.MirrorProblem{
+		Kind: operation.TopicNotCopied, Topic: topic, Next: next.String(),
+		Text: "topic " + topic + " is not copied: " + fmt.Sprintf(format, args...),
+	})
+}
+
+// followedTopics returns the topics of the source that are mirroring or that the link would copy, by name.
+func followedTopics(image *metadata.Image, link *metadata.Link, v *view) (all []*sourceTopic) {
+	for _, t := range v.topics {
+		ours := image.TopicsByID[t.id]
+		if ours != nil && ours.Mirror.In(metadata.Mirroring, metadata.Holding) {
+			all = append(all, t)
+		} else if link.CopiesTopic(t.name) && (ours == nil || !ours.Mirror.In(promotedStates...)) {
+			all = append(all, t)
+		}
+	}
+	slices.SortFunc(all, func(a, b *sourceTopic) int { return cmp.Compare(a.name, b.name) })
+	return all
+}
+
+// promotedStates are the states in which a topic has been taken over and still belongs to the link.
+var promotedStates = []metadata.MirrorState{
+	metadata.Promoted, metadata.WritingBack, metadata.Detached, metadata.Reverting,
+}
+
+// planTopics plans the creation, the partitions and the settings of topics.
+func (p *settingsPlan) planTopics(topics []*sourceTopic, settings map[string]topicSettings) {
+	var thinner []string
+	for _, theirs := range topics {
+		ours, described := p.image.TopicsByID[theirs.id], settings[theirs.name]
+		deleteStep := advice.Command("topic delete", theirs.name)
+		switch {
+		case ours != nil && ours.Hidden != nil:
+			p.note("topic %s is in the trash here, so it is not copied again", theirs.name)
+		case ours != nil && ours.Mirror.In(metadata.Reverted):
+			p.notCopied(theirs.name, deleteStep.Because("to copy it again"), "it has been reverted")
+		case ours != nil && ours.Mirror == nil && isTakenOver(ours, theirs):
+			p.adoptable = append(p.adoptable, theirs)
+		case ours != nil && ours.Mirror == nil:
+			p.notCopied(theirs.name, deleteStep.Because("to discard it here and copy it again"),
+				"this cluster takes its writes")
+		case ours == nil && p.image.Topics[theirs.name] != nil:
+			p.notCopied(theirs.name, deleteStep.Because("to discard the topic here and copy the source's"),
+				"this cluster has another topic of that name")
+		case theirs.id == [16]byte{}:
+			p.notCopied(theirs.name, advice.Manual("set inter.broker.protocol.version to 3.1 or later on the source"),
+				"it has no topic ID")
+		case described.err == kerr.UnknownTopicOrPartition || p.image.Deleted[theirs.id] != nil:
+			// The topic is being created or deleted there, or its replicas here have yet to drop it.
+			if ours == nil && described.err == nil {
+				p.notCopied(theirs.name, advice.Command("cluster status"), "some nodes have yet to drop its earlier copy")
+			}
+		case described.err != nil:
+			p.notCopied(theirs.name, sourceStep, "its settings cannot be read: %v", described.err)
+		case ours == nil:
+			p.createTopic(theirs, described.values)
+		default:
+			p.updateTopic(ours, theirs, described.values)
+		}
+		if t := p.image.TopicsByID[theirs.id]; t != nil && t.Mirror != nil &&
+			len(t.Partitions[0].Replicas) < theirs.replicas {
+			thinner = append(thinner, t.Name)
+		}
+	}
+	if len(thinner) > 0 {
+		p.note("%s will have fewer replicas here than on the source, because default.replication.factor applies: %s",
+			humanize.Count(len(thinner), "topic"), humanize.FirstFew(thinner, 3))
+	}
+	for _, setting := range slices.Sorted(maps.Keys(p.skipped)) {
+		p.note("the setting %s does not carry over, because chronik does not accept it: %s", setting,
+			humanize.FirstFew(p.skipped[setting], 3))
+	}
+}
+
+// isTakenOver reports whether the source has promoted a copy of a topic of this cluster. Only a promotion puts the
+// leader epochs that far apart.
+func isTakenOver(ours *metadata.Topic, theirs *sourceTopic) bool {
+	for i, p := range ours.Partitions {
+		if i >= len(theirs.partitions) || theirs.partitions[i].epoch < p.LeaderEpoch+epochLead/10 {
+			return false
+		}
+	}
+	return ours.Feed == nil && ours.Name == theirs.name
+}
+
+func encodeAssignment(all [][]int32) (list []*metapb.Assignment) {
+	for _, replicas := range all {
+		list = append(list, &metapb.Assignment{Replicas: replicas})
+	}
+	return list
+}
+
+func (p *settingsPlan) createTopic(theirs *sourceTopic, values map[string]sourceValue) {
+	assignment, err := metadata.PlaceReplicas(&p.image, len(theirs.partitions), int(p.cfg.DefaultReplicationFactor()))
+	if err != nil {
+		p.notCopied(theirs.name, advice.Command("cluster status"), "default.replication.factor is %d: %v",
+			p.cfg.DefaultReplicationFactor(), err)
+		return
+	}
+	c := &metapb.CreateTopic{
+		Name: theirs.name, Id: theirs.id[:], Partitions: encodeAssignment(assignment),
+		Configs:     metadata.EncodeConfigs(p.overrides(theirs.name, values)),
+		MirrorEpoch: uint32(theirs.maxEpoch()) + epochLead,
+	}
+	planned := &metadata.Topic{Name: theirs.name, ID: theirs.id, Mirror: &metadata.TopicMirror{}}
+	for _, replicas := range assignment {
+		planned.Partitions = append(planned.Partitions, metadata.Partition{Leader: replicas[0], Replicas: replicas})
+	}
+	p.image.Topics[planned.Name], p.image.TopicsByID[planned.ID] = planned, planned
+	p.commands, p.created = append(p.commands, c), append(p.created, c)
+}
+
+func (p *settingsPlan) updateTopic(ours *metadata.Topic, theirs *sourceTopic, values map[string]sourceValue) {
+	if added := len(theirs.partitions) - len(ours.Partitions); added > 0 {
+		assignment, err := metadata.PlaceNewPartitions(&p.image, ours, added)
+		if err != nil {
+			p.notCopied(ours.Name, advice.Command("cluster status"), "its new partitions cannot be placed: %v", err)
+		} else {
+			p.commands = append(p.commands, &metapb.CreatePartitions{
+				Id: ours.ID[:], First: uint32(len(ours.Partitions)), Partitions: encodeAssignment(assignment),
+			})
+		}
+	}
+	sets, c := p.overrides(ours.Name, values), &metapb.AlterConfigs{}
+	for _, key := range slices.Sorted(maps.Keys(ours.Configs)) {
+		if value, isWanted := sets[key]; !isWanted && !isOwnSetting(key) {
+			c.Deletes = append(c.Deletes, key)
+		} else if value == ours.Configs[key] {
+			delete(sets, key)
+		}
+	}
+	if len(sets)+len(c.Deletes) > 0 {
+		c.Resource, c.Sets = &metapb.AlterConfigs_TopicId{TopicId: ours.ID[:]}, metadata.EncodeConfigs(sets)
+		p.commands = append(p.commands, c)
+	}
+}
+
+// isOwnSetting reports whether a topic setting concerns the replicas of one cluster, so that each side has its own.
+func isOwnSetting(key string) bool {
+	return key == metadata.MinISRKey || strings.HasPrefix(key, "chronik.") ||
+		strings.Contains(key, ".replication.throttled.")
+}
+
+// overrides returns the settings with which a topic behaves here as it does on the source. A default of the source's
+// brokers becomes an override if ours differs, because otherwise a shorter retention would apply after a promotion.
+func (p *settingsPlan) overrides(topic string, values map[string]sourceValue) map[string]string {
+	inherited, result := map[string]string{}, map[string]string{}
+	for _, e := range p.cfg.TopicEntries(nil) {
+		inherited[e.Name] = *e.Value
+	}
+	for key, v := range translateSettings(values) {
+		ours, isKnown := inherited[key]
+		switch {
+		case isOwnSetting(key) || (!v.isOverride && (v.value == ours || (!isKnown && v.isDefault))):
+		case config.ValidateTopic(map[string]string{key: v.value}, false) == nil:
+			result[key] = v.value
+		case !v.isDefault:
+			setting := fmt.Sprintf("%.100s=%.100s", key, v.value)
+			p.skipped[setting] = append(p.skipped[setting], topic)
+		}
+	}
+	return result
+}
+
+// translateSettings returns the settings of a topic in the forms that chronik knows.
+func translateSettings(values map[string]sourceValue) map[string]sourceValue {
+	values = maps.Clone(values)
+	if policy, ok := values["cleanup.policy"]; ok {
+		policy.value = config.NormalizePolicy(policy.value)
+		if values["cleanup.policy"] = policy; policy.value == "" {
+			for key, value := range config.KeepEverything() {
+				values[key] = sourceValue{value: value, isOverride: true}
+			}
+		}
+	}
+	// Before Apache Kafka 4.0, one limit applies in both directions unless the newer settings are used.
+	if limit, ok := values["message.timestamp.difference.max.ms"]; ok {
+		delete(values, "message.timestamp.difference.max.ms")
+		for _, key := range []string{"message.timestamp.before.max.ms", "message.timestamp.after.max.ms"} {
+			if newer, ok := values[key]; !ok || newer.isDefault {
+				values[key] = limit
+			}
+		}
+	}
+	return values
+}
+
+// CheckConfigChange rejects a client's change of settings that the link would undo.
+func CheckConfigChange(t *metadata.Topic, ops []config.Op) error {
+	for _, op := range ops {
+		if t.Mirror.In(metadata.Mirroring, metadata.Holding) && !isOwnSetting(op.Key) {
+			return node.Errorf(kerr.PolicyViolation, "topic %s is mirrored: change %.100s on the source, and this "+
+				"cluster follows", t.Name, op.Key)
+		}
+	}
+	return nil
+}
+
+// CheckNewPartitions rejects a client's request to add partitions that the source would not have.
+func CheckNewPartitions(t *metadata.Topic) error {
+	switch {
+	case t.Mirror.IsFed():
+		return node.Errorf(kerr.PolicyViolation, "topic %s is mirrored: add the partitions on the source, and this "+
+			"cluster follows", t.Name)
+	case t.Mirror.In(metadata.WritingBack, metadata.Reverting):
+		return node.Errorf(kerr.PolicyViolation, "topic %s is written back to the source of the mirror, so it cannot "+
+			"get partitions; next: %s", t.Name, stopStep.Because("to end the write-back and the way back"))
+	}
+	return nil
+}

@@ -1,0 +1,328 @@
+package mirror
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/ident"
+)
+
+const (
+	// writeBackID is the transactional ID of the requests that carry transactional batches. The source checks the ACL
+	// for it, and nothing else.
+	writeBackID = "chronik-mirror"
+	// settleTime is how long a request without a response is given to arrive, before the source's end is taken to show
+	// its outcome. A new leader waits as long for the requests of its predecessor.
+	settleTime    = 2 * time.Second
+	watchInterval = time.Second
+)
+
+// writeBackProgress is the state of a promoted partition. It is guarded by tracked.mu.
+type writeBackProgress struct {
+	writeAt    int64 // the source's log end, or -1 if it must be asked for
+	writeRoute route // on which writeAt was found
+	unwritten  lagMeter
+	watchedEnd int64 // without write-back: the end that the source's log must not pass, or -1
+}
+
+// runWriteBack repeats on one broker of the source what has been committed here: one batch for each partition at a time,
+// so that each gets the offset that it has here.
+func (w *worker) runWriteBack(broker int32) {
+	for w.ctx.Err() == nil {
+		assigned := w.assigned(broker, metadata.WritingBack, metadata.Reverting)
+		if len(assigned) == 0 {
+			w.sleep(tickInterval, nil)
+			continue
+		}
+		var unplaced []assignment
+		var batches []*outgoing
+		size, now := 0, time.Now()
+		for _, a := range assigned {
+			a.route.connects = 0 // those of the feed do not matter here
+			highWatermark := a.log.HighWatermark()
+			a.mu.Lock()
+			at := a.writeAt
+			if a.writeRoute != a.route {
+				at = -1
+			}
+			a.unwritten.observe(highWatermark, now)
+			a.unwritten.advance(at)
+			isDue := at < highWatermark && now.Sub(a.since) > settleTime && size < responseBytes && a.acquireLocked(now)
+			a.mu.Unlock()
+			if isDue && at < 0 {
+				unplaced = append(unplaced, a)
+			} else if isDue {
+				if raw := w.nextBatch(a.tracked, at); raw != nil {
+					batches, size = append(batches, &outgoing{partition: a.tracked, raw: raw}), size+len(raw)
+				}
+			}
+		}
+		w.findPositions(unplaced)
+		w.writeBack(broker, batches)
+		if len(batches) == 0 {
+			w.sleep(2*shortWait, nil)
+		}
+	}
+}
+
+// findPositions finds out where the source's logs end, confirms that they end as this cluster's do at these offsets,
+// and releases the partitions.
+func (w *worker) findPositions(all []assignment) {
+	if len(all) == 0 {
+		return
+	}
+	var ids []ident.TopicPartition
+	for _, a := range all {
+		ids = append(ids, a.id)
+	}
+	starts, ends := w.source.listOffsets(w.ctx, ids, logStart), w.source.listOffsets(w.ctx, ids, logEnd)
+	for _, a := range all {
+		end, err := ends[a.id].offset, errors.Join(starts[a.id].err, ends[a.id].err)
+		result := equal
+		if err == nil && end > starts[a.id].offset && end != a.log.FedEnd() {
+			var ours *batch.Header
+			if ours, result, err = w.compareAt(a.tracked, end-1); ours != nil && ours.LastOffset() != end-1 {
+				result = different
+			}
+		}
+		switch {
+		case err != nil:
+		case end > a.log.LogEnd() || result == different:
+			w.stopOtherWrites(a.tracked, w.firstDifference(a.tracked, a.log.FedEnd(), min(end-1, a.log.LogEnd())), end)
+		default:
+			a.mu.Lock()
+			a.writeAt, a.writeRoute = end, a.route
+			a.mu.Unlock()
+		}
+		a.release(err, 5*retryPause)
+	}
+}
+
+func (w *worker) stopOtherWrites(p *tracked, first, end int64) {
+	w.stopPartition(p, metadata.OtherWrites, "the source has records at the offsets %d to %d that this cluster "+
+		"lacks, because a client wrote there", first, end-1)
+}
+
+// nextBatch returns the batch that begins at an offset. If there is none, it releases the partition and returns nil.
+func (w *worker) nextBatch(p *tracked, offset int64) []byte {
+	h, raw, err := batchAt(p.log, offset)
+	switch {
+	case err != nil:
+	case offset < p.log.LogStart():
+		w.stopPartition(p, metadata.WriteBackRejected, "the offsets %d to %d were deleted here before they were "+
+			"written back", offset, p.log.LogStart()-1)
+	case h == nil || h.BaseOffset != offset || h.Count <= h.LastOffsetDelta:
+		w.stopPartition(p, metadata.WriteBackRejected, "records are missing here at offset %d, and a producer "+
+			"cannot leave offsets out", offset)
+	default:
+		return slices.Clone(raw)
+	}
+	p.release(err, retryPause)
+	return nil
+}
+
+// writeBack sends batches to a broker, and releases their partitions.
+func (w *worker) writeBack(broker int32, batches []*outgoing) {
+	// A request may hold the transactional batches of one producer only.
+	byProducer, headers := map[int64][]*outgoing{}, make([]batch.Header, len(batches))
+	var plain, markers []*outgoing
+	for i, o := range batches {
+		headers[i], _ = batch.Parse(o.raw) // nextBatch has parsed it
+		batch.SetBaseOffset(o.raw, 0)
+		batch.SetLeaderEpoch(o.raw, -1)
+		switch h := &headers[i]; {
+		case h.IsControl():
+			markers = append(markers, o)
+		case h.IsTransactional():
+			byProducer[h.ProducerID] = append(byProducer[h.ProducerID], o)
+		default:
+			plain = append(plain, o)
+		}
+	}
+	if len(plain) > 0 {
+		w.source.produce(w.ctx, broker, plain, nil)
+	}
+	for _, transactional := range byProducer {
+		w.source.produce(w.ctx, broker, transactional, new(writeBackID))
+	}
+	if len(markers) > 0 {
+		w.writeMarkers(broker, markers)
+	}
+	for i, o := range batches {
+		w.completeWriteBack(o, &headers[i])
+	}
+}
+
+// writeMarkers is source.produce for transaction markers. The response has no offsets.
+func (w *worker) writeMarkers(broker int32, markers []*outgoing) {
+	req := kmsg.NewPtrWriteTxnMarkersRequest()
+	// Kafka reports the results by producer, so a request can have only one entry for each.
+	var sent, later []*outgoing
+	for _, o := range markers {
+		h, _ := batch.Parse(o.raw)
+		marker, _ := batch.ParseMarker(o.raw)
+		i := slices.IndexFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
+			return m.ProducerID == h.ProducerID
+		})
+		if i < 0 {
+			i = len(req.Markers)
+			req.Markers = append(req.Markers, kmsg.WriteTxnMarkersRequestMarker{
+				ProducerID: h.ProducerID, ProducerEpoch: h.ProducerEpoch, Committed: marker.Commit,
+				CoordinatorEpoch: marker.CoordinatorEpoch,
+			})
+		}
+		entry := &req.Markers[i]
+		if entry.ProducerEpoch != h.ProducerEpoch || entry.Committed != marker.Commit {
+			later = append(later, o)
+			continue
+		}
+		j := slices.IndexFunc(entry.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool {
+			return t.Topic == o.partition.topic
+		})
+		if j < 0 {
+			j = len(entry.Topics)
+			entry.Topics = append(entry.Topics, kmsg.WriteTxnMarkersRequestMarkerTopic{Topic: o.partition.topic})
+		}
+		entry.Topics[j].Partitions = append(entry.Topics[j].Partitions, o.partition.id.Partition)
+		sent = append(sent, o)
+	}
+	raw, err := w.source.send(w.ctx, w.source.admin(), broker, req)
+	if byName := markUnanswered(sent, err); err == nil {
+		for _, m := range raw.(*kmsg.WriteTxnMarkersResponse).Markers {
+			for _, t := range m.Topics {
+				for _, p := range t.Partitions {
+					if o := byName[partitionName{t.Topic, p.Partition}]; o != nil {
+						o.err, o.isAnswered = w.source.partitionError(p.ErrorCode, "ClusterAction on the cluster"), true
+					}
+				}
+			}
+		}
+	}
+	if len(later) > 0 {
+		w.writeMarkers(broker, later)
+	}
+}
+
+// completeWriteBack handles the source's response to a batch with the given header, and releases the partition.
+func (w *worker) completeWriteBack(o *outgoing, h *batch.Header) {
+	p, next, pause := o.partition, int64(-1), settleTime
+	var code *kerr.Error
+	switch {
+	case o.err == nil && !h.IsControl() && o.base != h.BaseOffset:
+		w.stopPartition(p, metadata.OtherWrites, "the source gave offset %d to the batch that has offset %d here, so "+
+			"another client has written there, or the source has lost records", o.base, h.BaseOffset)
+	case o.err == nil:
+		next = h.LastOffset() + 1
+		w.writtenBackBytes.Add(int64(len(o.raw)))
+	case errors.As(o.err, &code) && !code.Retriable:
+		hint := ""
+		if h.IsTransactional() && !h.IsControl() {
+			hint = "; transactions need " + verificationKey + "=false there"
+		}
+		w.stopPartition(p, metadata.WriteBackRejected, "the source rejects the batch at offset %d with %s%s",
+			h.BaseOffset, code.Message, hint)
+	case o.isAnswered:
+		pause = 5 * retryPause
+	}
+	p.mu.Lock()
+	p.writeAt = next
+	p.mu.Unlock()
+	p.release(o.err, pause)
+}
+
+// runWatch compares the ends of the source's logs with those that the link expects after a promotion. Apache Kafka has
+// no way to make producers wait, so nothing but its ACLs keeps other clients from writing there.
+func (w *worker) runWatch() {
+	for w.sleep(watchInterval, nil) {
+		image, v := w.Meta.Image(), w.source.current()
+		// A source that follows this cluster grows with it.
+		if !v.isUsable() || (v.link != nil && !v.link.Stopped) {
+			continue
+		}
+		var ids []ident.TopicPartition
+		expected := map[ident.TopicPartition]int64{}
+		for _, t := range image.LinkedTopics() {
+			isWrittenBack := t.Mirror.In(metadata.WritingBack, metadata.Reverting)
+			for i := 0; i < len(t.Partitions) && (isWrittenBack || t.Mirror.In(metadata.Promoted)); i++ {
+				id := ident.TopicPartition{TopicID: t.ID, Partition: int32(i)}
+				// Followers need the ends too, because their cleaners wait for the write-back.
+				if p := w.led()[id]; p != nil {
+					ids, expected[id] = append(ids, id), p.idlePosition()
+				} else if isWrittenBack && slices.Contains(t.Partitions[i].Replicas, w.NodeID) {
+					ids = append(ids, id)
+				}
+			}
+		}
+		ends := map[ident.TopicPartition]int64{}
+		for id, end := range w.source.listOffsets(w.ctx, ids, logEnd) {
+			t := image.TopicsByID[id.TopicID]
+			if end.err != nil || t == nil {
+				continue
+			}
+			ends[id] = end.offset
+			if p := w.led()[id]; p != nil && t.Mirror.Stops[id.Partition].Cause == 0 && !p.log.Config().Fed {
+				w.watchEnd(p, t, end.offset, expected[id])
+			}
+		}
+		w.ends.Store(&ends)
+	}
+}
+
+// idlePosition returns writeAt, or -1 while a batch is being written back.
+func (p *tracked) idlePosition() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isBusy {
+		return -1
+	}
+	return p.writeAt
+}
+
+// watchEnd checks the end of the source's log. before is the partition's idlePosition from before that was asked for.
+func (w *worker) watchEnd(p *tracked, t *metadata.Topic, end, before int64) {
+	p.mu.Lock()
+	if !t.Mirror.In(metadata.Promoted) {
+		if !p.isBusy && p.writeAt == before && end != before {
+			p.writeAt = -1 // findPositions tells what has happened
+		}
+		p.mu.Unlock()
+		return
+	}
+	if p.watchedEnd < 0 {
+		// If retention has passed the takeover, only the source can tell where that was.
+		if p.watchedEnd = p.log.FedEnd(); p.watchedEnd == p.log.LogStart() {
+			p.watchedEnd = min(p.watchedEnd, end)
+		}
+	}
+	watched := p.watchedEnd
+	p.mu.Unlock()
+	if end > watched {
+		w.stopOtherWrites(p, watched, end)
+	}
+}
+
+// CompactionLimit returns the offset from which a log must not be compacted, because its batches have yet to be written
+// back unchanged. It returns nil if there is no such offset.
+func (m *Mirror) CompactionLimit(l *partition.Log) *int64 {
+	id := ident.TopicPartition{TopicID: l.Identity().ID, Partition: l.Identity().Partition}
+	t := m.Meta.Image().TopicsByID[id.TopicID]
+	if t == nil || !t.Mirror.In(metadata.WritingBack, metadata.Reverting) ||
+		t.Mirror.Stops[id.Partition].Cause == metadata.OtherWrites {
+		return nil
+	}
+	limit := l.FedEnd()
+	if w := m.worker.Load(); w != nil && w.ends.Load() != nil {
+		limit = max(limit, (*w.ends.Load())[id])
+	}
+	return &limit
+}
+
+// verificationKey is the setting of Apache Kafka that must be false for the write-back of transactions.
+const verificationKey = "transaction.partition.verification.enable"
