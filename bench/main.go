@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/bench/compare"
 	"chronik.dev/chronik/bench/failover"
 	"chronik.dev/chronik/bench/load"
+	"chronik.dev/chronik/bench/mirror"
 	"chronik.dev/chronik/bench/nullbroker"
 	"chronik.dev/chronik/bench/partitions"
 	"chronik.dev/chronik/bench/profile"
@@ -35,6 +36,7 @@ var subcommands = []struct {
 	{"partitions", partitions.Run, "measure three nodes with many partitions"},
 	{"reassign", reassign.Run, "measure the rate of a throttled reassignment, and produce latency during it"},
 	{"backup", backup.Run, "measure the cost and lag of an archive, and the speed of a restore"},
+	{"mirror", mirror.Run, "measure a link from Apache Kafka, and compare its first copy with MirrorMaker 2"},
 	{"tls", tls.Run, "compare throughput with TLS and plaintext"},
 	{"transactions", transactions.Run, "measure the transaction rate of running brokers"},
 	{"unauthenticated", unauthenticated.Run, "measure the cost of connections that never authenticate"},

@@ -20,10 +20,11 @@ type Cluster struct {
 
 // NewCluster runs `chronik cluster init-config` for the given number of nodes in dir, without starting them. The nodes
 // use 3*nodes ports of 127.0.0.1 from basePort: first the Kafka listeners, then the admin listeners, then the peer
-// listeners. Each node logs to dir/nodeN.log.
-func NewCluster(bin, dir string, nodes, basePort int) (*Cluster, error) {
+// listeners. Each node logs to dir/nodeN.log. The flags are passed to the command.
+func NewCluster(bin, dir string, nodes, basePort int, flags ...string) (*Cluster, error) {
 	cmd := exec.Command(bin, "cluster", "init-config", "--dir", dir, "--nodes", fmt.Sprint(nodes), "--base-port",
 		fmt.Sprint(basePort), "-o", "json")
+	cmd.Args = append(cmd.Args, flags...)
 	cmd.Stderr = os.Stderr
 	text, err := cmd.Output()
 	if err != nil {

@@ -83,6 +83,9 @@ func (n *Node) Start() (time.Duration, error) {
 	return ready.Startup, err
 }
 
+// PID returns the process ID of the latest run.
+func (n *Node) PID() int { return n.process.PID() }
+
 // Kill sends SIGKILL and waits for the node to exit. It returns os.ErrProcessDone if the node had already exited.
 func (n *Node) Kill() error { return n.process.Kill() }
 
