@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/operation"
 )
 
 func TestRequestErrorsAreCountedAndLogged(t *testing.T) {
