@@ -51,7 +51,7 @@ func (b *benchmark) measurePromotion() error {
 	var promoted operation.Promoted
 	var result link.Result
 	during := measureGaps(producers, func() {
-		promoted, result, err = link.RunJSON[operation.Promoted](b.cluster, "mirror", "promote", "--yes", "--idle", "1s")
+		promoted, result, err = link.RunJSON[operation.Promoted](b.cluster, "mirror", "promote", "--yes", "--idle=1s")
 	})
 	if err := errors.Join(err, result.Err()); err != nil {
 		return err

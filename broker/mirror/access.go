@@ -58,7 +58,8 @@ func (p *settingsPlan) planACLs(all []acl.Binding) {
 		p.commands = append(p.commands, &metapb.CopyAccess{Acls: &metapb.ChangeAcls{Adds: metadata.EncodeACLs(chunk)}})
 	}
 	for chunk := range slices.Chunk(removes, accessPerCommand) {
-		p.commands = append(p.commands, &metapb.CopyAccess{Acls: &metapb.ChangeAcls{Removes: metadata.EncodeACLs(chunk)}})
+		change := &metapb.ChangeAcls{Removes: metadata.EncodeACLs(chunk)}
+		p.commands = append(p.commands, &metapb.CopyAccess{Acls: change})
 	}
 }
 

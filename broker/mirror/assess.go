@@ -57,8 +57,9 @@ func describeLink(image *metadata.Image) operation.Mirror {
 	s.Exists, s.MirrorSettings, s.Stopped, s.Complete = true, settingsOf(link), link.Stopped, link.Complete
 	for _, t := range image.LinkedTopics() {
 		topic := operation.MirrorTopic{
-			Name: t.Name, State: stateNames[t.Mirror.State], Partitions: len(t.Partitions), Stopped: len(t.Mirror.Stops),
-			LagMS: -1,
+			Name: t.Name, State: stateNames[t.Mirror.State], Partitions: len(t.Partitions),
+			Stopped: len(t.Mirror.Stops),
+			LagMS:   -1,
 		}
 		if t.Mirror.In(metadata.WritingBack) {
 			topic.WriteBackUntil = time.UnixMilli(t.Mirror.WriteBackUntilMS).UTC()
@@ -186,7 +187,8 @@ func (a *assessment) assessTopic(t *metadata.Topic, status *operation.MirrorTopi
 		switch {
 		case !hasProblems:
 		case stop != nil:
-			a.addPartition(operation.PartitionStopped, t, i, stoppedStep(t.Name, stop.Cause), "stopped: %s", stop.Reason)
+			a.addPartition(operation.PartitionStopped, t, i, stoppedStep(t.Name, stop.Cause),
+				"stopped: %s", stop.Reason)
 		case !t.Mirror.CopiesOffsets():
 		case p == nil:
 			a.addPartition(operation.MirrorUnknown, t, i, clusterStep, "it has no leader here that responds")
@@ -216,8 +218,9 @@ func stopOf(t *metadata.Topic, index int32, p *partitionReport) *metadata.Mirror
 		if !t.Mirror.IsFed() {
 			cause = metadata.WriteBackRejected
 		}
-		return &metadata.MirrorStop{Cause: cause, Reason: fmt.Sprintf("the source shows no topic with this ID, because "+
-			"it was deleted or the link's user has lost Describe on it; %s may exist only here",
+		return &metadata.MirrorStop{Cause: cause, Reason: fmt.Sprintf(
+			"the source shows no topic with this ID, because "+
+				"it was deleted or the link's user has lost Describe on it; %s may exist only here",
 			humanize.Count(p.End-p.Start, "record"))}
 	}
 	return nil
@@ -268,9 +271,9 @@ func (a *assessment) assessPartition(t *metadata.Topic, index int, p *partitionR
 		return
 	}
 	if p.WrittenMS >= 0 && p.WrittenMS < a.criteria.idle.Milliseconds() {
-		next := advice.Manual("point it at this cluster").Then(promoteStep)
+		next := after("point it at this cluster", promoteStep)
 		if !a.image.Link.ForwardWrites {
-			next = advice.Manual("stop it, or move it here with forwarded writes").Then(promoteStep)
+			next = after("stop it, or move it here with forwarded writes", promoteStep)
 		}
 		switch ago := formatMS(p.WrittenMS); {
 		case p.Writer == unknownProducer:
@@ -286,7 +289,7 @@ func (a *assessment) assessPartition(t *metadata.Topic, index int, p *partitionR
 	}
 	if len(p.Transactions) > 0 {
 		a.addPartition(operation.SourceTransaction, t, index,
-			advice.Manual("stop that application, and wait until the source has ended the transaction").Then(promoteStep),
+			after("stop that application, and wait until the source has ended the transaction", promoteStep),
 			"producer %d has a transaction open on the source since offset %d", p.Transactions[0].ProducerID,
 			p.Transactions[0].FirstOffset)
 	}
@@ -324,7 +327,8 @@ func (a *assessment) assessNodes() {
 		return
 	}
 	offsets := a.image.Topics[metadata.OffsetsTopic]
-	if offsets == nil || slices.ContainsFunc(offsets.Partitions, func(p metadata.Partition) bool { return p.Leader < 0 }) {
+	if offsets == nil ||
+		slices.ContainsFunc(offsets.Partitions, func(p metadata.Partition) bool { return p.Leader < 0 }) {
 		age, obstacle = -1, "some groups have no coordinator here"
 	}
 	if a.status.OffsetsAgeMS = age; isFailing {
@@ -389,7 +393,7 @@ func (a *assessment) assessGroups() {
 		}
 		if g.HasMembers && reads && !a.criteria.writeBack {
 			p := newProblem(operation.GroupOnSource,
-				advice.Manual("point its consumers at this cluster, or promote with --write-back").Then(promoteStep),
+				after("point its consumers at this cluster, or promote with --write-back", promoteStep),
 				"group %.200q still has members on the source", name)
 			p.Group = name
 			a.status.Problems = append(a.status.Problems, p)

@@ -55,7 +55,7 @@ func (b *barrier) check(
 		case now.Sub(h.since) < barrierLimit:
 			isPassed = false
 		case isKnown && now.Sub(h.target.at) < maxLag && p.Stable >= h.target.end:
-			// Under load the partition is never at an end that has only just been read, but it has reached a recent one.
+			// Under load the partition never reaches the newest end in time, but it has reached a recent one.
 			b.holders[id], isPassed = holder{since: now}, false
 		default:
 			if end >= 0 && now.Sub(h.target.at) >= maxLag {

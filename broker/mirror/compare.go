@@ -91,7 +91,9 @@ func isCompared(p operation.PartitionComparison) bool {
 }
 
 // compare continues the comparisons of the partitions that this node leads, and returns these.
-func (w *worker) compare(ctx context.Context, all []operation.PartitionComparison) (own []operation.PartitionComparison) {
+func (w *worker) compare(
+	ctx context.Context, all []operation.PartitionComparison,
+) (own []operation.PartitionComparison) {
 	image, led := w.Meta.Image(), w.led()
 	var ids []ident.TopicPartition
 	for _, c := range all {

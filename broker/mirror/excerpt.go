@@ -108,9 +108,10 @@ func confirmLastBatch(last *batch.Header, end int64, fetched []byte, mayCompact 
 type feedState struct {
 	end       int64 // of the log
 	lastEpoch int32 // of its last batch, or 0
-	// sourceEnd and sourceEpoch are the source's high watermark and leader epoch, which no batch can exceed.
+	// sourceEnd is the high watermark in the response. Kafka reads it before the records, so newer batches may follow,
+	// but these leave no gap.
 	sourceEnd   int64
-	sourceEpoch int32
+	sourceEpoch int32 // of the source's leader, which no batch can exceed
 	// seenUntil is a time before which every record that the source had is in the log. It is zero if the log has no
 	// records or is not compacted, because a deletion that it misses then leaves nothing behind.
 	seenUntil       time.Time
@@ -136,7 +137,7 @@ func (s feedState) acceptBatches(fetched []byte) (a acceptance) {
 		h, _ := batch.Parse(fetched[at:]) // completeBatches has parsed it
 		isOverdue := !s.seenUntil.IsZero() && s.now.Sub(s.seenUntil) > s.deleteRetention
 		switch {
-		case h.BaseOffset < s.end || h.LastOffsetDelta < 0 || h.LastOffset() >= s.sourceEnd:
+		case h.BaseOffset < s.end || h.LastOffsetDelta < 0 || (h.BaseOffset > s.end && h.LastOffset() >= s.sourceEnd):
 			a.invalid = fmt.Sprintf("the batch after offset %d claims the offsets %d to %d", s.end-1, h.BaseOffset,
 				h.LastOffset())
 		case h.LeaderEpoch < s.lastEpoch || h.LeaderEpoch > s.sourceEpoch:

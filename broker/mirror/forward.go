@@ -138,7 +138,7 @@ func (m *Mirror) admitWrite(
 		return isRejected, retryLater("topic %s has been reverted to the cluster at %s: write there", t.Name,
 			image.Link.Source)
 	case p.overtakesLocked(&h) || (t.Mirror.IsFed() && firstSequence != nil && h.BaseSequence > *firstSequence):
-		return isRejected, retryLater("an earlier batch for this partition has failed, and this one must not overtake it")
+		return isRejected, retryLater("an earlier batch of this partition has failed, and must not be overtaken")
 	case !t.Mirror.IsFed() && slices.ContainsFunc(p.forwards, p.isUnreturned):
 		return mustWait, nil // the takeover has only just happened
 	case !t.Mirror.IsFed():
@@ -323,7 +323,9 @@ func (w *worker) completeForward(o *outgoing, f *forward, leaderEpoch int32) {
 	switch {
 	case o.err == nil:
 		w.forwardedBytes.Add(int64(len(o.raw)))
-		result := partition.Appended{Base: o.base, Last: o.base + int64(f.header.LastOffsetDelta), AppendTime: o.appendTime}
+		result := partition.Appended{
+			Base: o.base, Last: o.base + int64(f.header.LastOffsetDelta), AppendTime: o.appendTime,
+		}
 		p.log.AwaitFed(result, leaderEpoch, func(a partition.Appended, err error) { p.answerForwards(a, err, isThis) })
 	case isRepeated:
 	case denied != nil:

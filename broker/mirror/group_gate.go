@@ -28,8 +28,8 @@ func (g *groupGate) init() {
 	g.copiesOffsets.Store(true) // until the topics have been looked at
 }
 
-// AdmitGroup implements coordinator.Options.AdmitGroup. A group moves with its first join or commit here, once it has no
-// members on the source and its last offsets have been copied. A rolling deployment therefore repeats no record.
+// AdmitGroup implements coordinator.Options.AdmitGroup. A group moves with its first join or commit here, once it has
+// no members on the source and its last offsets have been copied. A rolling deployment therefore repeats no record.
 func (m *Mirror) AdmitGroup(name string, hasMembers bool) bool {
 	g, link := &m.gate, m.Meta.Image().Link
 	if !g.isClosed(link) || link.HasMoved(name) || !link.Groups.Matches(name) {

@@ -222,7 +222,9 @@ func await[T any](ctx context.Context, call func(done func(T))) (result T, err e
 
 // selectOffsets gives g the offsets that belong to partitions of the link. It returns why that omits some that the
 // group will need here, or "".
-func (c *offsetCopier) selectOffsets(image *metadata.Image, g *groupSnapshot, all []group.SavedOffset) (obstacle string) {
+func (c *offsetCopier) selectOffsets(
+	image *metadata.Image, g *groupSnapshot, all []group.SavedOffset,
+) (obstacle string) {
 	v := c.source.current()
 	for _, o := range all {
 		if !slices.Contains(g.topics, o.Topic) {

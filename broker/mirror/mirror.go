@@ -120,7 +120,8 @@ func (m *Mirror) led() map[ident.TopicPartition]*tracked { return *m.partitions.
 // updateWorker starts, replaces or stops the worker, to match the link.
 func (m *Mirror) updateWorker(link *metadata.Link) {
 	w := m.worker.Load()
-	if w != nil && (!link.IsRunning() || w.source.address != link.Source || w.source.clusterID != link.SourceClusterID) {
+	if w != nil &&
+		(!link.IsRunning() || w.source.address != link.Source || w.source.clusterID != link.SourceClusterID) {
 		m.stopWorker()
 		w = nil
 	}
@@ -271,7 +272,8 @@ func (w *worker) runRefresh() {
 		}
 		if failure := v.failureText(); failure != logged && w.ctx.Err() == nil {
 			if logged = failure; failure != "" {
-				w.Logger.Warn("cannot use the source of the mirror; retrying", "source", w.source.address, "error", failure)
+				w.Logger.Warn("cannot use the source of the mirror; retrying",
+					"source", w.source.address, "error", failure)
 			} else {
 				w.Logger.Info("the source of the mirror responds again", "source", w.source.address)
 			}

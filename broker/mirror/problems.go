@@ -22,9 +22,13 @@ var (
 	promoteStep = advice.Command("mirror promote")
 	revertStep  = advice.Command("mirror revert")
 	clusterStep = advice.Command("cluster status")
-	sourceStep  = advice.Manual("check the source, its ACLs and %s; the link retries by itself", config.MirrorClientFile)
-	waitStep    = advice.Manual("wait").Then(statusStep)
+	sourceStep  = advice.Manual("check the source, its ACLs and %s; the link retries by itself",
+		config.MirrorClientFile)
+	waitStep = after("wait", statusStep)
 )
+
+// after returns a step that asks for a manual action before its command.
+func after(action string, step advice.Step) advice.Step { return step.Because("%s, then", action) }
 
 // promoteTopicStep returns the command that promotes one topic.
 func promoteTopicStep(topic string) advice.Step {
@@ -36,19 +40,21 @@ func stoppedStep(topic string, cause metadata.StopCause) advice.Step {
 	keep := promoteTopicStep(topic).Switch("--force")
 	switch cause {
 	case metadata.Unreadable:
-		return advice.Manual("repair the partition on the source, or let another replica lead it").Then(startStep)
+		return after("repair the partition on the source, or let another replica lead it", startStep)
 	case metadata.MissedDeletions:
-		return advice.Command("topic delete", topic).Because("to copy it again; the source's delete.retention.ms " +
-			"must be longer than the copy takes")
+		return advice.Command("topic delete", topic).Because("make the source's delete.retention.ms longer than a " +
+			"copy takes, then have the topic copied again")
 	case metadata.OtherWrites:
-		return advice.Manual("stop that client, and copy the records that you need from the source").Then(stopStep)
+		return after("stop that client, and copy the records that you need from the source", stopStep)
 	case metadata.WriteBackRejected:
-		return advice.Manual("remove the cause on the source").Then(startStep)
+		return after("remove the cause on the source", startStep)
 	}
-	return keep.Because("to keep this cluster's records; to discard them and follow the source, delete the topic here")
+	return keep.Because("either delete the topic here to follow the source, or keep this cluster's records")
 }
 
-func newProblem(kind operation.MirrorProblemKind, next advice.Step, format string, args ...any) operation.MirrorProblem {
+func newProblem(
+	kind operation.MirrorProblemKind, next advice.Step, format string, args ...any,
+) operation.MirrorProblem {
 	return operation.MirrorProblem{Kind: kind, Text: fmt.Sprintf(format, args...), Next: next.String()}
 }
 
@@ -76,7 +82,7 @@ func abridge(all []operation.MirrorProblem) []operation.MirrorProblem {
 		}
 		result = append(result, all[:min(n, maxProblemsPerKind)]...)
 		if rest := n - maxProblemsPerKind; rest > 0 {
-			result = append(result, newProblem(all[0].Kind, advice.Manual("resolve those above").Then(statusStep),
+			result = append(result, newProblem(all[0].Kind, after("resolve those above", statusStep),
 				"there are %d more problems of the kind %s", rest, all[0].Kind))
 		}
 		all = all[n:]

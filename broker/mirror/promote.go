@@ -82,7 +82,9 @@ func (m *Mirror) forcePromotion(ctx context.Context, c criteria, apply bool, res
 	result.Problems, result.Notes = a.status.Problems, a.status.Notes
 	for _, t := range a.selected {
 		for i := 0; i < len(t.Partitions) && t.Mirror.In(metadata.Mirroring, metadata.Holding); i++ {
-			lag := operation.PartitionLag{Partition: logstate.DirName(t.Name, int32(i)), End: -1, SourceEnd: -1, AgeMS: -1}
+			lag := operation.PartitionLag{
+				Partition: logstate.DirName(t.Name, int32(i)), End: -1, SourceEnd: -1, AgeMS: -1,
+			}
 			if p := a.partitions[ident.TopicPartition{TopicID: t.ID, Partition: int32(i)}]; p != nil {
 				lag.End, lag.SourceEnd, lag.AgeMS = p.End, p.SourceEnd, p.LagMS
 				result.Aborted = append(result.Aborted, p.Transactions...)
@@ -100,11 +102,24 @@ func (m *Mirror) forcePromotion(ctx context.Context, c criteria, apply bool, res
 	return err
 }
 
+// runningWorker returns the worker of a link that is running.
+func (m *Mirror) runningWorker() (*worker, error) {
+	if err := requireRunning(m.Meta.Image().Link); err != nil {
+		return nil, err
+	}
+	if w := m.worker.Load(); w != nil {
+		return w, nil
+	}
+	return nil, node.Errorf(kerr.InvalidRequest, "the link is just starting; next: %s", waitStep)
+}
+
 // promote takes topics over if nothing can be lost by that.
-func (m *Mirror) promote(ctx context.Context, c criteria, writeBackMS int64, apply bool, result *operation.Promoted) error {
-	w := m.worker.Load()
-	if err := requireRunning(m.Meta.Image().Link); err != nil || w == nil {
-		return cmp.Or[error](err, node.Errorf(kerr.InvalidRequest, "the link is just starting; next: %s", waitStep))
+func (m *Mirror) promote(
+	ctx context.Context, c criteria, writeBackMS int64, apply bool, result *operation.Promoted,
+) error {
+	w, err := m.runningWorker()
+	if err != nil {
+		return err
 	}
 	// New topics, partitions and settings must not be left behind.
 	var settings settingsOutcome
@@ -126,15 +141,17 @@ func (m *Mirror) promote(ctx context.Context, c criteria, writeBackMS int64, app
 	}
 	for _, r := range reports {
 		// Without write-back, these are the last offsets that are copied.
-		if isOld := r.OffsetsAgeMS > time.Since(began).Milliseconds(); isOld && !c.writeBack && len(a.status.Problems) == 0 {
+		isOld := r.OffsetsAgeMS > time.Since(began).Milliseconds()
+		if isOld && !c.writeBack && len(a.status.Problems) == 0 {
 			a.add(operation.OffsetsBehind, waitStep, "%s", describeOffsets(r.OffsetsAgeMS, r.OffsetsObstacle))
 		}
 	}
 	if c.writeBack && len(a.status.Problems) == 0 {
 		w.checkWriteBack(ctx, a, result.Topics)
 	}
+	result.Notes = a.status.Notes
 	// The problems of topics that were promoted earlier do not concern this wave.
-	result.Notes, result.Problems = a.status.Notes, slices.DeleteFunc(a.status.Problems, func(p operation.MirrorProblem) bool {
+	result.Problems = slices.DeleteFunc(a.status.Problems, func(p operation.MirrorProblem) bool {
 		t := a.image.Topics[p.Topic]
 		return t != nil && t.Mirror.In(promotedStates...)
 	})
@@ -195,7 +212,8 @@ func (w *worker) awaitSettled(ctx context.Context, index uint64, c criteria) []o
 		})
 		for _, r := range reports {
 			if r.Failure != "" {
-				a.add(operation.MirrorUnknown, clusterStep, "node %d does not report on the link: %s", r.Node, r.Failure)
+				a.add(operation.MirrorUnknown, clusterStep, "node %d does not report on the link: %s",
+					r.Node, r.Failure)
 			}
 		}
 		// The source is asked last. Its ends then include every batch that was forwarded.
@@ -232,7 +250,8 @@ func (w *worker) compareEnds(ctx context.Context, a *assessment) {
 		case !p.IsDrained:
 			a.addPartition(operation.PartitionBehind, t, index, sourceStep, "a forwarded batch has not come back")
 		case end.err != nil:
-			a.addPartition(operation.PartitionBehind, t, index, sourceStep, "its end on the source is unknown: %v", end.err)
+			a.addPartition(operation.PartitionBehind, t, index, sourceStep,
+				"its end on the source is unknown: %v", end.err)
 		case end.offset != p.End || p.Committed != p.End:
 			a.addPartition(operation.PartitionBehind, t, index, waitStep,
 				"it ends at offset %d on the source, and is committed up to offset %d here", end.offset, p.Committed)
@@ -251,8 +270,8 @@ func (w *worker) checkWriteBack(ctx context.Context, a *assessment, topics []str
 		values, describeErr := w.source.describeBroker(ctx, broker, verificationKey)
 		if err == nil && values[verificationKey].value == "true" {
 			err = fmt.Errorf("broker %d of the source has %s=true", broker, verificationKey)
-			next = advice.Program("kafka-configs.sh", "--bootstrap-server", w.source.address, "--alter", "--entity-type",
-				"brokers", "--entity-default", "--add-config", verificationKey+"=false")
+			next = advice.Program("kafka-configs.sh", "--bootstrap-server", w.source.address, "--alter",
+				"--entity-type", "brokers", "--entity-default", "--add-config", verificationKey+"=false")
 		}
 		err = cmp.Or(err, describeErr)
 	}

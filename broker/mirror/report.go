@@ -56,8 +56,8 @@ type report struct {
 
 	Positions   []position                      `json:",omitempty"`
 	Comparisons []operation.PartitionComparison `json:",omitempty"`
-	// Running and Returned are groups: those that have members here, and those whose offsets are or would be committed on
-	// the source.
+	// Running and Returned are groups: those that have members here, and those whose offsets are or would be committed
+	// on the source.
 	Running, Returned []string `json:",omitempty"`
 	OpenTransactions  int      `json:",omitempty"` // of this node's coordinator, after abortTask
 }

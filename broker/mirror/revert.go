@@ -23,13 +23,13 @@ import (
 // drainSlice is how long one call of Revert waits for the write-back.
 const drainSlice = 5 * time.Second
 
-// Revert implements the operation revert-mirror. It ends writes, aborts the open transactions, waits for the write-back,
-// and commits the offsets of the moved groups on the source. Every step can be repeated.
+// Revert implements the operation revert-mirror. It ends writes, aborts the open transactions, waits for the
+// write-back, and commits the offsets of the moved groups on the source. Every step can be repeated.
 func (m *Mirror) Revert(ctx context.Context, _ struct{}, apply bool) (operation.Reverted, error) {
 	result := operation.Reverted{Topics: []string{}, Groups: []string{}, Notes: []string{}}
-	w := m.worker.Load()
-	if err := requireRunning(m.Meta.Image().Link); err != nil || w == nil {
-		return result, cmp.Or[error](err, node.Errorf(kerr.InvalidRequest, "the link is just starting; next: %s", waitStep))
+	w, err := m.runningWorker()
+	if err != nil {
+		return result, err
 	}
 	a, err := w.assessRevert(ctx, runningTask)
 	if err != nil {
@@ -79,7 +79,7 @@ func (w *worker) completeRevert(ctx context.Context, result *operation.Reverted)
 	for _, r := range w.gather(ctx, request{Task: returnTask}, 2*requestTimeout) {
 		if r.Failure != "" {
 			result.Problems = append(result.Problems, newProblem(operation.RevertUnfinished,
-				advice.Manual("remove that cause").Then(revertStep),
+				after("remove that cause", revertStep),
 				"writes have ended, but node %d cannot commit group offsets on the source: %s", r.Node, r.Failure))
 		}
 	}
@@ -114,7 +114,7 @@ func (w *worker) assessRevert(ctx context.Context, t task) (*assessment, error) 
 	}
 	for _, topic := range a.selected {
 		if topic.Mirror.In(metadata.Promoted, metadata.Detached) {
-			a.add(operation.NotWrittenBack, advice.Manual("copy its records to the source by other means").Then(stopStep),
+			a.add(operation.NotWrittenBack, after("copy its records to the source by other means", stopStep),
 				"topic %s is not written back, so the source lacks its newer records", topic.Name)
 		}
 	}
@@ -127,13 +127,13 @@ func (w *worker) assessRevert(ctx context.Context, t task) (*assessment, error) 
 	}
 	for _, r := range reports {
 		for _, name := range r.Running {
-			a.add(operation.GroupRunning, advice.Manual("stop its consumers").Then(revertStep),
+			a.add(operation.GroupRunning, after("stop its consumers", revertStep),
 				"group %.200q still has members here", name)
 			a.status.Problems[len(a.status.Problems)-1].Group = name
 		}
 		for _, g := range r.Groups {
 			if g.HasMembers && slices.Contains(r.Returned, g.Name) {
-				a.add(operation.GroupOnSource, advice.Manual("stop its consumers there").Then(revertStep),
+				a.add(operation.GroupOnSource, after("stop its consumers there", revertStep),
 					"group %.200q has members on the source, which rejects its offsets for as long", g.Name)
 			}
 		}

@@ -59,7 +59,9 @@ func (w *worker) copySettings(ctx context.Context) settingsOutcome {
 }
 
 // planSettings reads the source, and returns the plan for a link with the given settings.
-func (m *Mirror) planSettings(ctx context.Context, s *source, link *metadata.Link) (*settingsPlan, *sourceAccess, error) {
+func (m *Mirror) planSettings(
+	ctx context.Context, s *source, link *metadata.Link,
+) (*settingsPlan, *sourceAccess, error) {
 	if !link.IsRunning() || link.Complete {
 		return newSettingsPlan(m.Meta.Image(), link, m.Meta.Config()), &sourceAccess{}, nil
 	}

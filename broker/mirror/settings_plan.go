@@ -96,7 +96,7 @@ func (p *settingsPlan) planTopics(topics []*sourceTopic, settings map[string]top
 		case described.err == kerr.UnknownTopicOrPartition || p.image.Deleted[theirs.id] != nil:
 			// The topic is being created or deleted there, or its replicas here have yet to drop it.
 			if ours == nil && described.err == nil {
-				p.notCopied(theirs.name, advice.Command("cluster status"), "some nodes have yet to drop its earlier copy")
+				p.notCopied(theirs.name, clusterStep, "some nodes have yet to drop its earlier copy")
 			}
 		case described.err != nil:
 			p.notCopied(theirs.name, sourceStep, "its settings cannot be read: %v", described.err)
@@ -141,7 +141,7 @@ func encodeAssignment(all [][]int32) (list []*metapb.Assignment) {
 func (p *settingsPlan) createTopic(theirs *sourceTopic, values map[string]sourceValue) {
 	assignment, err := metadata.PlaceReplicas(&p.image, len(theirs.partitions), int(p.cfg.DefaultReplicationFactor()))
 	if err != nil {
-		p.notCopied(theirs.name, advice.Command("cluster status"), "default.replication.factor is %d: %v",
+		p.notCopied(theirs.name, clusterStep, "default.replication.factor is %d: %v",
 			p.cfg.DefaultReplicationFactor(), err)
 		return
 	}
@@ -162,7 +162,7 @@ func (p *settingsPlan) updateTopic(ours *metadata.Topic, theirs *sourceTopic, va
 	if added := len(theirs.partitions) - len(ours.Partitions); added > 0 {
 		assignment, err := metadata.PlaceNewPartitions(&p.image, ours, added)
 		if err != nil {
-			p.notCopied(ours.Name, advice.Command("cluster status"), "its new partitions cannot be placed: %v", err)
+			p.notCopied(ours.Name, clusterStep, "its new partitions cannot be placed: %v", err)
 		} else {
 			p.commands = append(p.commands, &metapb.CreatePartitions{
 				Id: ours.ID[:], First: uint32(len(ours.Partitions)), Partitions: encodeAssignment(assignment),

@@ -21,7 +21,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/internal/client/dial"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -259,7 +259,8 @@ func (s *source) readView(ctx context.Context, old *view) (v *view, err error) {
 	v = newView(resp)
 	switch {
 	case v.clusterID == s.ownID:
-		return nil, &otherClusterError{s.address + " leads to this cluster itself: use an address of the source"}
+		return nil, &otherClusterError{fmt.Sprintf("%s leads to this cluster itself (%s): use an address of the source",
+			s.address, s.ownID)}
 	case s.clusterID != "" && v.clusterID != s.clusterID:
 		return nil, &otherClusterError{fmt.Sprintf("%s leads to cluster %.64q, but the link is to cluster %s: use an "+
 			"address of that cluster", s.address, v.clusterID, s.clusterID)}

@@ -117,7 +117,8 @@ func (s *source) readACLs(ctx context.Context) (all []acl.Binding, hasAuthorizer
 	for _, r := range resp.Resources {
 		for _, a := range r.ACLs {
 			all = append(all, acl.Binding{
-				Resource: acl.Resource(r.ResourceType), Pattern: acl.Pattern(r.ResourcePatternType), Name: r.ResourceName,
+				Resource: acl.Resource(r.ResourceType), Pattern: acl.Pattern(r.ResourcePatternType),
+				Name:      r.ResourceName,
 				Principal: a.Principal, Host: a.Host, Operation: acl.Operation(a.Operation),
 				Permission: acl.Permission(a.PermissionType),
 			})

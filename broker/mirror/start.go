@@ -77,8 +77,9 @@ func changedLink(current *metadata.Link, change operation.MirrorChange) (link *m
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" ||
 			strings.ContainsAny(address, "@/") {
 			// The address is not repeated, because it may be a URL with a password.
-			return nil, node.Errorf(kerr.InvalidRequest, "the address of the source must have the form HOST:PORT, or be "+
-				"several of these with commas between them; credentials go into %s", config.MirrorClientFile)
+			return nil, node.Errorf(kerr.InvalidRequest,
+				"the address of the source must have the form HOST:PORT, or be "+
+					"several of these with commas between them; credentials go into %s", config.MirrorClientFile)
 		}
 	}
 	if change.Topics != nil && *change.Topics != link.Topics.Text {
@@ -111,7 +112,8 @@ func (m *Mirror) examine(
 	if err := checkSource(image, v); err != nil {
 		return nil, result, err
 	}
-	for _, r := range m.gather(ctx, request{Task: probeTask, Source: s.address, ClusterID: v.clusterID}, requestTimeout) {
+	probe := request{Task: probeTask, Source: s.address, ClusterID: v.clusterID}
+	for _, r := range m.gather(ctx, probe, requestTimeout) {
 		if r.Failure != "" {
 			return nil, result, fmt.Errorf("node %d cannot use the source: %s", r.Node, r.Failure)
 		}
@@ -184,8 +186,9 @@ func checkSource(image *metadata.Image, v *view) error {
 		slices.ContainsFunc(v.link.TopicStates, func(t operation.MirrorTopic) bool {
 			return t.State != operation.WasPromoted && t.State != operation.Detached
 		})) {
-		return fmt.Errorf("the source mirrors this cluster: promote all of its topics there first, without write-back; "+
-			"next, on the source: %s", statusStep)
+		return fmt.Errorf(
+			"the source mirrors this cluster: promote all of its topics there first, without write-back; "+
+				"next, on the source: %s", statusStep)
 	}
 	// A log takes a batch for a duplicate if its producer ID and sequence are those of an earlier one, and drops it.
 	if image.NextProducerID > 0 && image.NextProducerID < smallProducerIDs {
@@ -207,8 +210,9 @@ func (m *Mirror) checkSecurity(s *source, access *sourceAccess) error {
 		return security.SASL || (security.TLS != nil && security.TLS.ClientAuth == "required")
 	}
 	if s.clients.Load().dialer.Authenticates() && !slices.ContainsFunc(cfg.Listeners(), authenticates) {
-		return errors.New("the source authenticates its clients and this cluster does not, so every client could read " +
-			"every topic: enable SASL or client certificates on a listener; see docs/security.md")
+		return errors.New(
+			"the source authenticates its clients and this cluster does not, so every client could read " +
+				"every topic: enable SASL or client certificates on a listener; see docs/security.md")
 	}
 	return nil
 }
@@ -221,7 +225,8 @@ func (m *Mirror) probe(ctx context.Context, address, clusterID string) error {
 		return err
 	}
 	for _, broker := range slices.Sorted(maps.Keys(s.current().brokers)) {
-		if _, err := s.send(ctx, s.admin(), broker, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}); err != nil {
+		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}
+		if _, err := s.send(ctx, s.admin(), broker, req); err != nil {
 			return fmt.Errorf("%w; that is the address which the broker advertises", err)
 		}
 	}

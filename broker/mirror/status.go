@@ -144,12 +144,14 @@ func (m *Mirror) Conditions() (all []condition.Condition) {
 		if stop := stopOf(t, p.Partition, p); stop != nil {
 			add(condition.MirrorStopped, 1, statusStep, t.Name, name, "the mirror has stopped "+name+": "+stop.Reason)
 		} else if t.Mirror.In(metadata.Reverting) {
-			add(condition.MirrorStopped, 1, revertStep, t.Name, name, name+" accepts no writes, because a revert has begun")
+			add(condition.MirrorStopped, 1, revertStep, t.Name, name,
+				name+" accepts no writes, because a revert has begun")
 		} else if t.Mirror.CopiesOffsets() && r.SourceError == "" && p.isBehind(laggingLimit) &&
 			p.TrackedMS > laggingLimit.Milliseconds() {
 			// One condition describes the partition that is furthest behind, and counts all.
 			if lagging == 0 {
-				add(condition.MirrorLagging, 0, statusStep, t.Name, name, "the mirror of "+name+" lags: "+describeLag(t, p))
+				add(condition.MirrorLagging, 0, statusStep, t.Name, name,
+					"the mirror of "+name+" lags: "+describeLag(t, p))
 				lagging = len(all)
 			}
 			all[lagging-1].Count++
@@ -160,7 +162,8 @@ func (m *Mirror) Conditions() (all []condition.Condition) {
 	}
 	if isNeeded && cmp.Or(max(0, r.OffsetsAgeMS), time.Since(w.began).Milliseconds()) > 2*laggingLimit.Milliseconds() &&
 		r.OffsetsAgeMS != 0 {
-		add(condition.MirrorLagging, 1, statusStep, "", "", "in the mirror, "+describeOffsets(r.OffsetsAgeMS, r.OffsetsObstacle))
+		add(condition.MirrorLagging, 1, statusStep, "", "",
+			"in the mirror, "+describeOffsets(r.OffsetsAgeMS, r.OffsetsObstacle))
 	}
 	for _, p := range cmp.Or(r.Settings, &settingsOutcome{}).Problems {
 		if p.Kind == operation.TopicNotCopied {

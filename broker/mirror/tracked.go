@@ -85,7 +85,8 @@ func (w *worker) assigned(broker int32, states ...metadata.MirrorState) (all []a
 		if t == nil || !t.Mirror.In(states...) || t.Mirror.Stops[id.Partition].Cause != 0 {
 			continue
 		}
-		if l, err := w.opts.Leaders.Lookup(t, id.Partition); err == nil && l.Log == p.log && l.LeaderEpoch() == l.Epoch {
+		l, err := w.opts.Leaders.Lookup(t, id.Partition)
+		if err == nil && l.Log == p.log && l.LeaderEpoch() == l.Epoch {
 			all = append(all, assignment{p, t, l, route{l.Epoch, theirs, connects}})
 		}
 	}

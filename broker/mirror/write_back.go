@@ -32,8 +32,8 @@ type writeBackProgress struct {
 	watchedEnd int64 // without write-back: the end that the source's log must not pass, or -1
 }
 
-// runWriteBack repeats on one broker of the source what has been committed here: one batch for each partition at a time,
-// so that each gets the offset that it has here.
+// runWriteBack repeats on one broker of the source what has been committed here: one batch for each partition at a
+// time, so that each gets the offset that it has here.
 func (w *worker) runWriteBack(broker int32) {
 	for w.ctx.Err() == nil {
 		assigned := w.assigned(broker, metadata.WritingBack, metadata.Reverting)

@@ -109,7 +109,8 @@ func (f *fixture) checkGroupContinues(group, topic string, atLeast int64) {
 func TestKillsOnBothSides(t *testing.T) {
 	const partitions = 6
 	f := withOwnKafka(t, kafka.Options{Brokers: 3, Settings: []string{
-		"broker.session.timeout.ms=4000", "broker.heartbeat.interval.ms=500", "leader.imbalance.check.interval.seconds=5",
+		"broker.session.timeout.ms=4000", "broker.heartbeat.interval.ms=500",
+		"leader.imbalance.check.interval.seconds=5",
 	}}, 3)
 	direct, forwarded := f.source.create("direct", partitions), f.source.create("forwarded", partitions)
 	transactional := f.source.create("transactional", partitions)

@@ -152,7 +152,9 @@ func (b *bank) startPayer(at side) {
 			value := fmt.Append(nil, accountOf(amount), ":", amount)
 			ctx, cancel := context.WithTimeout(b.f.ctx, link.Timeout)
 			err := client.ProduceSync(ctx,
-				&kgo.Record{Topic: b.payments, Partition: int32(amount % 3), Key: fmt.Append(nil, amount), Value: value},
+				&kgo.Record{
+					Topic: b.payments, Partition: int32(amount % 3), Key: fmt.Append(nil, amount), Value: value,
+				},
 				&kgo.Record{Topic: b.latest, Key: []byte(accountOf(amount)), Value: value}).FirstErr()
 			cancel()
 			if err != nil {

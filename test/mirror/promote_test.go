@@ -346,7 +346,8 @@ func (f *fixture) killDuringPromotion(topic, step, victim string) {
 		_ = command.Wait()
 	}()
 	awaitState := func(want operation.TopicState) {
-		f.awaitStatus(fmt.Sprint("the state ", want), func(m operation.Mirror) bool { return stateOf(m, topic) == want })
+		f.awaitStatus(fmt.Sprint("the state ", want),
+			func(m operation.Mirror) bool { return stateOf(m, topic) == want })
 	}
 	awaitState(operation.Holding)
 	if step != "holding" {

@@ -174,7 +174,8 @@ func checkRestoredSource(f *fixture, dir string, stop, start func() error) {
 			f.Fatalf("records of another history were appended: the log ends at %d, want 50", end)
 		}
 		status, err := f.cluster.Status()
-		return errors.Join(err, unless(len(status.TopicStates) == 1 && status.TopicStates[0].Stopped == 1, "%+v", status))
+		return errors.Join(err,
+			unless(len(status.TopicStates) == 1 && status.TopicStates[0].Stopped == 1, "%+v", status))
 	})
 	f.checkStopped(topic, had)
 }
@@ -484,7 +485,9 @@ func TestChronikSourceAndBack(t *testing.T) {
 	topic, group := f.source.create("orders", 2), f.prefix+"billing"
 	l := ledger.New()
 	write := func(s side, name string) {
-		load := &ledger.Load{Ledger: l, Name: name, Seeds: s.Seeds, Topic: topic, Partitions: 2, Pause: time.Millisecond}
+		load := &ledger.Load{
+			Ledger: l, Name: name, Seeds: s.Seeds, Topic: topic, Partitions: 2, Pause: time.Millisecond,
+		}
 		f.must(load.Start(1))
 		defer load.Finish()
 		f.awaitAcks(50, l)

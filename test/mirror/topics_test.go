@@ -71,8 +71,8 @@ func TestTopicIDComesBack(t *testing.T) {
 	f.checkDirectories(topic)
 }
 
-// TestNamesOfTheLink checks that a client cannot create a topic by accident that the link is about to copy, and that the
-// link does not touch a topic of ours.
+// TestNamesOfTheLink checks that a client cannot create a topic by accident that the link is about to copy, and that
+// the link does not touch a topic of ours.
 func TestNamesOfTheLink(t *testing.T) {
 	f := withSharedKafka(t, 1)
 	taken := f.ours.create("taken", 1)

@@ -35,8 +35,9 @@
 // # Fed logs
 //
 // While Config.Fed is set, a log takes the batches of another cluster with their offsets and epochs, and rejects every
-// Append. Each replica of a restored log is filled on its own (Feed). The leader of a mirrored log passes what it is fed
-// on to its followers (FeedLeader). After the takeover, Config.FedBelow tells the fed batches from the cluster's own.
+// Append. Each replica of a restored log is filled on its own (Feed). The leader of a mirrored log passes what it is
+// fed on to its followers (FeedLeader). After the takeover, Config.FedBelow tells the fed batches from the cluster's
+// own.
 //
 // # Lock order
 //

@@ -81,7 +81,8 @@ func (l *Log) SetConfig(c logstate.Config) {
 	old := l.cfg.Swap(&c)
 	if old.Fed && !c.Fed {
 		// The offsets for which AwaitFed still waits will be given to other records.
-		ready = l.waiters.failAppends(ready, l.logEnd, Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart},
+		ready = l.waiters.failAppends(ready, l.logEnd,
+			Appended{Base: -1, Last: -1, AppendTime: -1, LogStart: l.logStart},
 			fmt.Errorf("%s was taken over before the batch came back from its source: %w", l.name, ErrFencedLeaderEpoch))
 	}
 	switch was := old.Replicated; {

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/vfs"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/internal/client/dial"
+	"chronik.dev/chronik/broker/security/dial"
 )
 
 // Environment variables that stand for flags rather than configuration keys.

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/exit"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/exit"
 )

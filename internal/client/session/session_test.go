@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	chronikdial "chronik.dev/chronik/internal/client/dial"
+	chronikdial "chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/exit"
 )
 

@@ -11,11 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/broker/security/sasl"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/textfile"
 )

@@ -8,9 +8,9 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/certs"
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/textfile"
 	"chronik.dev/chronik/tui/live"
 )

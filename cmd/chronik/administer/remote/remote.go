@@ -11,11 +11,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dial"
 	"chronik.dev/chronik/internal/client/session"
 )
 
