@@ -21,7 +21,9 @@ import (
 type KnownPartition struct {
 	logstate.Identity
 	Epoch         int32 // leader epoch
-	SingleReplica bool  // the replication factor is 1
+	// SingleReplica means that no other log has the partition's offsets: the replication factor is 1, and the topic is
+	// not mirrored.
+	SingleReplica bool
 }
 
 // adoption adds partitions to a recovery survey by deriving their state from their files. A starting node treats a

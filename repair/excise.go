@@ -96,6 +96,9 @@ func (d *Draft) excise(l *closedLog) error {
 	for _, g := range l.damage {
 		edits[g.Segment] = append(edits[g.Segment], vfs.Edit{From: g.From, To: g.To, Data: slices.Concat(g.Fill...)})
 		d.describeDamage(l, g)
+		if !g.Restored || g.Unproven {
+			d.noteReplaced(l.name(), g.First, g.Last)
+		}
 	}
 	if err := d.addLostCommits(l); err != nil {
 		return err
@@ -109,7 +112,10 @@ const maxDamageLines = 10
 // describeDamage adds a damaged range to the summary, the loss and the transactions of the plan.
 func (d *Draft) describeDamage(l *closedLog, g *salvage.Damage) {
 	what, then := fmt.Sprintf("offsets %d to %d are damaged", g.First, g.Last), ""
+	isTruncated := (!g.Restored || g.Unproven) && g.First <= g.Last && d.willTruncate(l.name(), g.Last+1 >= l.End)
 	switch {
+	case isTruncated:
+		then = "they are removed"
 	case g.Supplied && len(g.Fill) == 0:
 		then = "compaction has removed them from another replica, so later records have replaced them"
 	case g.Supplied:
@@ -166,7 +172,9 @@ func (d *Draft) describeDamage(l *closedLog, g *salvage.Damage) {
 		d.addUnreportedLoss(l, loss)
 	}
 	for _, t := range g.Txns {
-		d.describeTxn(l, &t)
+		if !isTruncated {
+			d.describeTxn(l, &t)
+		}
 	}
 }
 
@@ -219,6 +227,9 @@ func (d *Draft) warnOlderValues(l *closedLog) {
 }
 
 func (d *Draft) describeTxn(l *closedLog, t *salvage.Txn) {
+	if d.willTruncate(l.name(), false) {
+		return // the link fetches the transaction's marker again
+	}
 	info := TruncatedTransaction{
 		Topic: l.id.Topic, Partition: l.id.Partition, Producer: t.Producer, First: t.First, Effect: MarkerRemoved,
 		Result: [...]TxnResult{StillOpen, Committed, Aborted}[t.Outcome], MarkerWritten: t.Marker >= 0,

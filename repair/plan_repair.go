@@ -34,6 +34,7 @@ import (
 //   - A torn or ambiguous end of the WAL is truncated.
 //   - Offline partitions continue without their lost records, and their parked frames are replayed.
 //   - Damaged batches are replaced by empty ones, or restored from the WAL directories in Draft.From.
+//   - A mirrored partition is truncated at its first lost batch instead, so that the link fetches the rest again.
 //
 // In a directory of Apache Kafka, it repairs batches and indexes.
 func PlanRepair(d *Draft) error {
@@ -41,6 +42,9 @@ func PlanRepair(d *Draft) error {
 		return d.repairKafka()
 	}
 	if err := d.repairNode(); err != nil {
+		return err
+	}
+	if err := d.truncateMirrored(); err != nil {
 		return err
 	}
 	return d.abortAfterStaleCommits()
@@ -304,13 +308,21 @@ func (d *Draft) loadMetadata(o *recovery.Options) ([]KnownPartition, error) {
 		return nil, err
 	}
 	image := v.after
+	if d.mirrored == nil {
+		d.mirrored = map[string]*mirroredPartition{}
+	}
 	var list []KnownPartition
 	for _, t := range image.TopicsByID {
 		for n := range t.Partitions {
 			id := logstate.Identity{Topic: t.Name, ID: t.ID, Partition: int32(n), RaftIndex: t.Partitions[n].Index}
 			list = append(list, KnownPartition{
-				Identity: id, Epoch: t.Partitions[n].LeaderEpoch, SingleReplica: len(t.Partitions[n].Replicas) == 1,
+				Identity: id, Epoch: t.Partitions[n].LeaderEpoch,
+				SingleReplica: len(t.Partitions[n].Replicas) == 1 && !t.Mirror.IsFed(),
 			})
+			if name := logstate.DirName(t.Name, id.Partition); t.Mirror.IsFed() && d.mirrored[name] == nil {
+				_, isStopped := t.Mirror.Stops[id.Partition]
+				d.mirrored[name] = &mirroredPartition{id: id, isFollowing: !isStopped && !t.Mirror.In(metadata.Reverted)}
+			}
 		}
 	}
 	o.Config = func(topic string) logstate.Config { return LogConfig(image, topic) }
@@ -324,7 +336,9 @@ func LogConfig(image *metadata.Image, topic string) logstate.Config {
 		return defaultLogConfig(topic)
 	}
 	node := config.New().WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], nil)
-	return logstate.NewConfig(node.Topic(t.Configs), t.Internal, t.IsReplicated())
+	c := logstate.NewConfig(node.Topic(t.Configs), t.Internal, t.IsReplicated())
+	c.Fed = t.Mirror.IsFed()
+	return c
 }
 
 func defaultLogConfig(topic string) logstate.Config {
@@ -381,7 +395,10 @@ func (d *Draft) warnOffsetsReused(p *recovery.PartitionReport) {
 	for _, g := range p.Discarded {
 		last = max(last, g.Last)
 	}
-	if last >= p.End {
+	if last >= p.End && d.mirrored[p.Name()] != nil {
+		d.AddSummary("%s is mirrored: the link fetches offsets %d to %d again, if the source still has them", p.Name(),
+			p.End, last)
+	} else if last >= p.End {
 		d.AddSummary(
 			"%s fetches offsets %d to %d again if its leader has them; otherwise new records reuse these offsets",
 			p.Name(), p.End, last)
@@ -402,6 +419,9 @@ func (d *Draft) addPartitionLoss(p *recovery.PartitionReport, acked Acknowledged
 		}
 		known = known || g.Records != LossUnknown
 		d.AddLoss(l)
+		if p.Status != recovery.Offline {
+			d.noteReplaced(p.Name(), g.First, g.Last)
+		}
 		if d.filled == nil {
 			d.filled = map[string][]logstate.OffsetRange{}
 		}

@@ -91,11 +91,15 @@ type Draft struct {
 	LeaveReplicas bool
 	// KeepUnproven keeps the batches and commits that nothing proves; see salvage.Log.
 	KeepUnproven bool
+	// KeepMirrored keeps the intact records after the damage of a mirrored partition, instead of truncating it there.
+	KeepMirrored bool
 	// Kafka is the examination of the node of Apache Kafka that has the directory. If it is nil, PlanRepair examines
 	// the directory alone.
 	Kafka *kafkadoctor.Report
 
 	filled map[string][]logstate.OffsetRange // by partition: the offsets that a recovery has replaced by empty batches
+
+	mirrored map[string]*mirroredPartition // by name; set by loadMetadata
 
 	knowsKafka  bool // the verb has treated the directory as Apache Kafka's
 	clusterWide bool // the loss applies to the whole cluster, not only to this node's replicas

@@ -360,7 +360,7 @@ func (d *Draft) withSingleReplicas(
 }
 
 // isSingleReplica reports whether the metadata lists only one replica of a partition. A repair appends only to such
-// partitions, because other replicas would not have the appended batches.
+// partitions, because other replicas, or the source of a mirror, would not have the appended batches.
 func isSingleReplica(known []KnownPartition, tp ident.TopicPartition) bool {
 	return slices.ContainsFunc(known, func(n KnownPartition) bool {
 		return n.ID == tp.TopicID && n.Partition == tp.Partition && n.SingleReplica

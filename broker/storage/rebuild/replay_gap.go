@@ -9,10 +9,11 @@ import (
 )
 
 // FillGap continues the log at offset to, although the records before it are lost. It is used by the repair tool. Empty
-// batches take the missing offsets, and consumers skip them. A log without any record starts at that offset instead.
+// batches take the missing offsets, and consumers skip them. A log without any record starts at that offset instead,
+// unless it is fed: the repair then truncates the empty batches, so that the missing records are fetched again.
 func (r *Replay) FillGap(to int64) error {
 	r.gapFilled = true
-	if r.st.End == r.st.LogStart && len(r.st.Segments) == 1 && r.st.Segments[0].Size == 0 {
+	if r.st.End == r.st.LogStart && len(r.st.Segments) == 1 && r.st.Segments[0].Size == 0 && !r.cfg.Fed {
 		r.st.LogStart, r.st.End, r.st.HighWatermark = to, to, to
 		r.st.Segments[0].Base, r.st.Epochs = to, nil
 		r.baseSegment, r.firstWritable, r.cur = r.st.Segments[0], to, cursor{r: r}

@@ -56,6 +56,8 @@ func newRepairPlan(a *output.App) *cobra.Command {
      transaction markers are rewritten. If the WAL has not yet overwritten a batch, the plan says
      so, and --from DIR/wal restores it. A batch inside damage whose position nothing proves is set
      aside, and a transaction whose commit nothing proves is aborted.
+  -  Truncate a mirrored partition at its first lost batch, so that the link fetches the rest again.
+     If that discards intact records, the plan says so, and --keep-mirrored keeps them.
 
 For Apache Kafka, give --config with the node's server.properties, or its log directories. The plan
 repairs all that 'chronik doctor' says it can, and has one part for each directory that it changes.
@@ -87,7 +89,10 @@ Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refuse
 	from := cmd.Flags().StringArray("from", nil,
 		"restore damaged batches from `DIR`: the node's wal/, or another Apache Kafka broker's log directory")
 	keepUnproven := cmd.Flags().Bool("keep-unproven", false, keepUnprovenUsage)
+	keepMirrored := cmd.Flags().Bool("keep-mirrored", false,
+		"keep the intact records after the damage of a mirrored partition, which leaves a gap that the link does not fill")
 	return c.bindWithRaft(a, forKafkaToo(cmd), func(d *repair.Draft) error {
+		d.KeepMirrored = *keepMirrored
 		d.Kafka = kafka.report
 		d.From = *from
 		d.KeepUnproven = *keepUnproven
