@@ -99,6 +99,7 @@ func skipLongTest(t *testing.T) {
 //	balance N            checks that orders-0 has N records, minus those in $LOST
 //	healed N             checks that heal has succeeded at least N times
 //	plan FILE            sets $ID and $LOSS from a repair plan
+//	capture VAR REGEXP   sets $VAR to the first group of the match in the last command's standard output
 //	half DIR ID          marks a repair as interrupted
 //	waitfor GROUP        waits until GROUP is stable
 //	overlap DIR OFFSET   copies a partition's records from OFFSET onward into a second segment
@@ -139,7 +140,7 @@ func scriptParams(dir string) testscript.Params {
 			"snap-tree": cmdSnapTree, "same-tree": cmdSameTree,
 			"plan": cmdPlan, "newest": cmdNewest, "overlap": cmdOverlap, "appears": cmdAppears, "hollow": cmdHollow,
 			"disk": cmdDisk, "fill": cmdFill, "heal": cmdHeal, "healed": cmdHealed, "balance": cmdBalance,
-			"half": cmdHalf, "kafka-cluster": cmdKafkaCluster,
+			"half": cmdHalf, "capture": cmdCapture, "kafka-cluster": cmdKafkaCluster,
 		},
 	}
 	maps.Copy(p.Cmds, memberCmds())
@@ -187,6 +188,17 @@ func cmdExits(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Fatalf("chronik %s: exit %d, want %s\n%s%s", strings.Join(args[1:], " "), code, args[0],
 			ts.ReadFile("stdout"), ts.ReadFile("stderr"))
 	}
+}
+
+func cmdCapture(ts *testscript.TestScript, _ bool, args []string) {
+	if len(args) != 2 {
+		ts.Fatalf("usage: capture VAR REGEXP")
+	}
+	match := regexp.MustCompile("(?m)" + args[1]).FindStringSubmatch(ts.ReadFile("stdout"))
+	if len(match) < 2 {
+		ts.Fatalf("the output has no match of %q", args[1])
+	}
+	ts.Setenv(args[0], match[1])
 }
 
 // testNode is the node that the start command runs.

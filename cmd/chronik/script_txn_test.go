@@ -28,7 +28,7 @@ import (
 // txnCmds returns the script commands for transactions:
 //
 //	transact ID TOPIC N [END]  produces N records to partition 0 of TOPIC in a transaction. END is commit or abort;
-//	                           without it, the transaction stays open.
+//	                           without it, the transaction stays open. TOPIC may be a list with commas.
 //	unmark DIR TOPIC           corrupts the last marker of partition 0 of TOPIC, in the WAL and in the partition log.
 //	hang DIR TOPIC [ID]        appends a transactional record without a marker to partition 0 of TOPIC on a stopped
 //	                           node. With ID, the coordinator has it in PrepareCommit; otherwise it does not know it.
@@ -70,8 +70,7 @@ func cmdTransact(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	count, err := strconv.Atoi(args[2])
 	ts.Check(err)
-	client, err := kgo.NewClient(kgo.SeedBrokers(ts.Getenv("KAFKA")), kgo.DefaultProduceTopic(args[1]),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	client, err := kgo.NewClient(kgo.SeedBrokers(ts.Getenv("KAFKA")), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.TransactionalID(args[0]), kgo.TransactionTimeout(10*time.Minute), kgo.ProducerLinger(0))
 	ts.Check(err)
 	defer client.Close()
@@ -79,7 +78,10 @@ func cmdTransact(ts *testscript.TestScript, _ bool, args []string) {
 	defer cancel()
 	ts.Check(client.BeginTransaction())
 	for i := range count {
-		ts.Check(client.ProduceSync(ctx, &kgo.Record{Value: fmt.Appendf(nil, "%s-%d", args[0], i+1)}).FirstErr())
+		for topic := range strings.SplitSeq(args[1], ",") {
+			record := &kgo.Record{Topic: topic, Value: fmt.Appendf(nil, "%s-%d", args[0], i+1)}
+			ts.Check(client.ProduceSync(ctx, record).FirstErr())
+		}
 	}
 	if len(args) == 4 {
 		ts.Check(client.EndTransaction(ctx, kgo.TransactionEndTry(args[3] == "commit")))

@@ -67,7 +67,7 @@ func (p *Plan) Describe() []string {
 			lines = append(lines, list.what+": "+advice.Escape(humanize.FirstFew(list.items, maxNamed)))
 		}
 	}
-	lines = append(lines, p.describeCleanup()...)
+	lines = slices.Concat(lines, p.DescribeMirrored(), p.describeCleanup())
 	if p.IsAccessUnknown {
 		lines = append(lines,
 			"it is unknown which removed users and ACLs come back, because the newest metadata is damaged")

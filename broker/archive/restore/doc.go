@@ -9,4 +9,7 @@
 // The internal topics are rebuilt, not copied. __consumer_offsets gets the committed offsets and no members, so that
 // consumers must rejoin and fetch their offsets. __transaction_state stays empty: a producer that outlived the cluster
 // could otherwise commit a transaction whose later records are lost.
+//
+// The point of a standby is consistent for the standby, but not for its source, and has no decisions of the source's
+// transactions. Plan.Mirrored names the transactions that it splits. Restored topics belong to no link.
 package restore

@@ -33,6 +33,8 @@ type Plan struct {
 	Age *Age `json:"age,omitempty"`
 	// Notes say which topic and which branch of the archive the request has selected, where that is not obvious.
 	Notes []string `json:"notes,omitempty"`
+	// Mirrored is set if some topics were following another cluster at the point.
+	Mirrored *Mirrored `json:"mirrored,omitempty"`
 
 	// The remaining fields are set for a whole cluster.
 

@@ -83,6 +83,9 @@ func Prepare(ctx context.Context, s store.Store, r Request) (*Plan, error) {
 	if err == nil {
 		err = p.checkLoss(ctx, r)
 	}
+	if err == nil {
+		err = p.examineMirrored(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -71,6 +71,9 @@ func (r *Restorer) Prepare(ctx context.Context) error {
 		return &Error{URL: r.options.URL, Err: err}
 	}
 	r.continuesArchive = continuation != nil
+	for _, line := range r.prepared.DescribeMirrored() {
+		r.Logger.Warn(line)
+	}
 	return nil
 }
 
