@@ -54,6 +54,10 @@ func (n *names) describeCommand(e *entry) {
 		if len(t.Configs) > 0 {
 			action += " and " + describeSettings(t.Configs)
 		}
+		if t.MirrorEpoch != 0 {
+			e.text = "the mirror " + action
+			return
+		}
 		requested("CreateTopics", "Topic:"+t.Name, action)
 	case *metapb.Command_DeleteTopic:
 		name := n.topic(c.DeleteTopic.Id)
@@ -169,7 +173,7 @@ func (n *names) describeClusterCommand(command *metapb.Command) string {
 			return describe("removed", removes) + "; " + describe("set", sets)
 		}
 	}
-	return n.describeAnyCommand(command)
+	return n.describeMirrorCommand(command)
 }
 
 func (n *names) describeAlteration(a *metapb.Alteration) string {
