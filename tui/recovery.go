@@ -231,10 +231,10 @@ func (s recoveryScreen) drawIncidents(w, h int) []line {
 	for _, i := range s.filteredIncidents() {
 		class := styled(plain, "%s", i.Class)
 		switch i.Class {
-		case datadir.Corrupt, datadir.Offline, datadir.IOError, datadir.StoppedItself:
+		case datadir.Corrupt, datadir.Offline, datadir.IOError, datadir.StoppedItself, datadir.MirrorStopped:
 			class = styled(bad, "%s !!", i.Class)
 		case datadir.Ambiguous, datadir.WALFull, datadir.ClockJump, datadir.TxnHung, datadir.ArchiveGap,
-			datadir.TrashPurged:
+			datadir.TrashPurged, datadir.MirrorGap:
 			class = styled(warn, "%s !", i.Class)
 		}
 		cells = append(cells, []span{

@@ -38,6 +38,8 @@ var incidentClasses = map[string]datadir.Class{
 	"journal-cap":       datadir.WALFull,
 	"transaction-hung":  datadir.TxnHung,
 	"archive-gap":       datadir.ArchiveGap,
+	"mirror-stopped":    datadir.MirrorStopped,
+	"mirror-gap":        datadir.MirrorGap,
 }
 
 // Report counts an incident, logs it, and appends it to the file, unless the file already has one with the same class,

@@ -39,6 +39,9 @@ const (
 	ArchiveGap  Class = "archive-gap"  // retention and compaction stopped waiting for the archive
 	TrashPurged Class = "trash-purged" // a deleted topic was purged before it expired
 
+	MirrorStopped Class = "mirror-stopped" // a partition cannot follow the mirror's source, or cannot be written back
+	MirrorGap     Class = "mirror-gap"     // the mirror's source deleted records before they were copied
+
 	StoppedItself Class = "stopped-itself" // the node exited because of an error
 	Resumed       Class = "resumed"        // the node is ready again after it had stopped itself
 )
