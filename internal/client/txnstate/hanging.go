@@ -7,6 +7,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/kafkatext"
@@ -70,12 +71,32 @@ func FindHanging(s *session.Session, set kadm.TopicsSet) ([]Open, error) {
 	return hanging, session.FirstError(err, scanErr)
 }
 
-// FilterHanging returns those of the open transactions that no coordinator knows.
+// MirroredTopics returns the topics that follow the source of a mirror, whose coordinators own the transactions in them.
+// The result is empty if the cluster does not tell, as Apache Kafka does not. Such a transaction then looks like a
+// hanging one, but its log rejects a marker.
+func MirroredTopics(s *session.Session) map[string]bool {
+	var link operation.Mirror
+	query := operation.MirrorQuery{Brief: true}
+	if s.Operate("list the mirrored topics", session.AnyNode, operation.MirrorStatus, false, query, &link) != nil {
+		return nil
+	}
+	mirrored := map[string]bool{}
+	for _, t := range link.TopicStates {
+		mirrored[t.Name] = t.State == operation.Mirroring || t.State == operation.Holding
+	}
+	return mirrored
+}
+
+// FilterHanging returns those of the open transactions that no coordinator knows, except in mirrored topics.
 //
 // A coordinator adds a partition to a transaction before the first record is written, and removes it after the marker.
 // A transaction is therefore hanging if it is open in the partition both before and after the coordinators are queried,
 // and no coordinator reports it in between.
 func FilterHanging(s *session.Session, open []Open) ([]Open, error) {
+	if len(open) > 0 {
+		mirrored := MirroredTopics(s)
+		open = slices.DeleteFunc(slices.Clone(open), func(t Open) bool { return mirrored[t.Topic] })
+	}
 	if len(open) == 0 {
 		return nil, nil
 	}
@@ -98,7 +119,7 @@ func FilterHanging(s *session.Session, open []Open) ([]Open, error) {
 			return nil, err
 		}
 	}
-	open = slices.DeleteFunc(slices.Clone(open), func(t Open) bool { return findOwner(known, t) != nil })
+	open = slices.DeleteFunc(open, func(t Open) bool { return findOwner(known, t) != nil })
 	if len(open) == 0 {
 		return nil, nil
 	}

@@ -194,6 +194,10 @@ func writeAbortMarker(s *session.Session, t txnstate.Open) error {
 // notHangingError returns the error for a transaction that turned out not to be hanging. Writing a marker for it would
 // be unsafe, because its coordinator writes markers too and may have decided to commit.
 func notHangingError(s *session.Session, t txnstate.Open) error {
+	if txnstate.MirroredTopics(s)[t.Topic] {
+		return output.Refusedf("topic %s is mirrored, so the transaction must be ended on the source; nothing was "+
+			"changed: %s names the source", t.Topic, s.Quoted("mirror status"))
+	}
 	if listed, err := txnstate.List(s, []int64{t.Producer}); err == nil && len(listed) > 0 {
 		id := listed.TransactionalIDs()[0]
 		return output.Refusedf("the transaction belongs to transactional ID %s and is not hanging; nothing was "+
