@@ -45,7 +45,18 @@ func (b *Broker) Config() *config.Config { return b.meta.Config() }
 func (b *Broker) Controller() int32 { return b.meta.Controller() }
 
 // MirrorNode returns what this node contributes to the link to another cluster, or nil if there is none.
-func (b *Broker) MirrorNode() *operation.MirrorNode { return b.mirror.Summary() }
+func (b *Broker) MirrorNode() *operation.MirrorNode {
+	n := b.mirror.Summary()
+	if n == nil {
+		return nil
+	}
+	image := b.Image()
+	n.LinkStopped = !image.Link.IsRunning()
+	for _, t := range image.LinkedTopics() {
+		n.LinkPartitions += len(t.Partitions)
+	}
+	return n
+}
 
 // Quorum describes the controller quorum.
 func (b *Broker) Quorum(ctx context.Context) (node.Quorum, error) { return b.meta.Quorum(ctx) }

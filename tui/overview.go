@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
 // overview is the first screen. Its sections are ordered by how urgently an operator needs them.
@@ -71,6 +73,20 @@ func (o overview) drawArchive() []line {
 		parts = append(parts, styled(plain, " %s %s", o.theme.glyphs().dot, formatBytes(r.Catalog.Bytes)))
 	}
 	return []line{labeledLine("archive", labelWidth, parts...)}
+}
+
+// drawMirror returns the lines about the link to another cluster, or nothing if there is none.
+func (o overview) drawMirror(w int) []line {
+	var m *operation.MirrorNode
+	if c := o.cluster(); c != nil {
+		m = c.Mirror
+	} else if n := o.node(); n != nil {
+		m = operation.SumMirrorNodes(n.Mirror)
+	}
+	if m == nil {
+		return nil
+	}
+	return o.wrapItems("mirror", w, append(kafkatext.MirrorFacts(m), "source "+m.From)...)
 }
 
 // groupSummary returns the number of groups and their lag. missing lists the nodes whose groups are not counted.

@@ -1,5 +1,7 @@
 package tui
 
+import "slices"
+
 // Limits of the overview's layout.
 const (
 	wideWidth  = 132 // from this width on, the state and the headroom are side by side
@@ -22,7 +24,7 @@ func (o overview) Render(w, h int) []line {
 	whole := func(lines []line) *section { return &section{lines: lines, least: len(lines)} }
 	list := func(lines []line, least int) *section { return &section{lines: lines, least: min(len(lines), least)} }
 	problems := whole(o.drawProblemSection(w, h))
-	state := whole(append(o.drawState(), o.drawArchive()...))
+	state := whole(slices.Concat(o.drawState(), o.drawArchive(), o.drawMirror(w)))
 	nodes := list(o.drawNodes(w), 6)
 	headroom := whole(o.drawHeadroom(w))
 	metrics := append(o.trafficCharts(), firstRows(o.latencyCharts(), 2)...)

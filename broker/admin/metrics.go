@@ -184,6 +184,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	m.addRaft(s.Raft)
 	m.addCluster(s.Cluster)
 	m.addArchive(s.Archive)
+	m.addMirror(s.Mirror)
 	m.addConditions(h)
 	m.addProblems(assess(h, &s, parts, nil, time.Now()))
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"chronik.dev/chronik/broker/archive/archivereport"
+	"chronik.dev/chronik/broker/operation"
 )
 
 // Snapshot holds a node's statistics at one moment, except those of individual partitions and groups. Counters are
@@ -58,6 +59,7 @@ type Snapshot struct {
 	BlockedLeaders PartitionNames `json:"blocked_leaders,omitzero"`
 
 	Archive *archivereport.Report `json:"archive,omitempty"` // nil without chronik.archive.url
+	Mirror  *operation.MirrorNode `json:"mirror,omitempty"`  // nil without a link
 
 	Incidents map[string]int `json:"incidents"` // incidents since startup, by class
 }

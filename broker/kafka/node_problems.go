@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/operation"
 )
 
 // nodeProblemsTag is the tagged field (KIP-482) of a DescribeLogDirs directory in which a node reports its problems.
@@ -34,6 +35,8 @@ type NodeProblems struct {
 
 	// Archive is set whenever the node has an archive, also if that has no problem.
 	Archive *archivereport.Report `json:"archive,omitempty"`
+	// Mirror is set whenever the cluster has a link.
+	Mirror *operation.MirrorNode `json:"mirror,omitempty"`
 }
 
 // ClockPause explains why a node has paused time-based retention.
@@ -64,7 +67,9 @@ func attachNodeProblems(b *broker.Broker, dir *kmsg.DescribeLogDirsResponseDir) 
 	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
 	b.RefreshConditions(ctx)
-	u := NodeProblems{DiskFull: b.DiskFullReason(), Conditions: b.Conditions(), Archive: b.ArchiveReport()}
+	u := NodeProblems{
+		DiskFull: b.DiskFullReason(), Conditions: b.Conditions(), Archive: b.ArchiveReport(), Mirror: b.MirrorNode(),
+	}
 	if c := b.Clock(); c.Paused != "" {
 		u.Clock = &ClockPause{c.Paused, c.Skewed, c.Next}
 	}

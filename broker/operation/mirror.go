@@ -171,6 +171,9 @@ type MirrorGroup struct {
 type MirrorNode struct {
 	From     string `json:"from"`
 	IsUsable bool   `json:"source_usable"` // the last request for the source's metadata has succeeded
+	// LinkStopped means that the link does nothing, so the lag is meaningless.
+	LinkStopped    bool `json:"link_stopped"`
+	LinkPartitions int  `json:"link_partitions"` // in the whole cluster
 	MirrorLag
 	// Partitions counts the partitions that the node leads, and Stopped those of them that are stopped.
 	Partitions map[TopicState]int `json:"partitions"`

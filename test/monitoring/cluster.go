@@ -34,7 +34,7 @@ import (
 
 const (
 	nodeCount = 3
-	portCount = 22
+	portCount = 24
 	diskSize  = "96m"
 	// requestLimit ends one attempt of an operation that is repeated until it succeeds.
 	requestLimit = 15 * time.Second
@@ -56,6 +56,7 @@ type cluster struct {
 	*node.Cluster
 	single   *node.Node      // a node that is a cluster of its own
 	backedUp *node.Node      // another one, for the incidents of the archive
+	source   *node.Node      // the source of the cluster's mirror; it is not scraped
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
 	ports    io.Closer
@@ -100,6 +101,9 @@ func newCluster(ctx context.Context, bin, dir string) (*cluster, error) {
 	}
 	c.single.Settings = append(c.single.Settings, "chronik.archive.retention.ms=60000")
 	if c.backedUp, err = c.newSingleNode(bin, filepath.Join(dir, "backed-up")); err != nil {
+		return nil, err
+	}
+	if c.source, err = c.newSingleNode(bin, filepath.Join(dir, "source")); err != nil {
 		return nil, err
 	}
 	if err := addArchive(filepath.Join(dir, "cluster-archive"), c.Nodes...); err != nil {
@@ -168,7 +172,7 @@ func writeCertificate(n *node.Node, lifetime time.Duration) error {
 
 // start starts the nodes, creates the topics of the load and of all incidents, and starts the load.
 func (c *cluster) start() (err error) {
-	if err := node.InParallel(append([]*node.Node{c.single, c.backedUp}, c.Nodes...), c.startNode); err != nil {
+	if err := node.InParallel(append([]*node.Node{c.single, c.backedUp, c.source}, c.Nodes...), c.startNode); err != nil {
 		return err
 	}
 	if c.client, err = c.newClient(); err != nil {
@@ -177,7 +181,10 @@ func (c *cluster) start() (err error) {
 	if err := errors.Join(c.WaitHealthy(c.ctx), c.createTopics()); err != nil {
 		return err
 	}
-	if err := errors.Join(c.startLoad(), c.awaitArchive(c.single), c.awaitArchive(c.backedUp)); err != nil {
+	if err := errors.Join(c.startLoad(), c.startMirror()); err != nil {
+		return err
+	}
+	if err := errors.Join(c.awaitArchive(c.single), c.awaitArchive(c.backedUp)); err != nil {
 		return err
 	}
 	return c.retry(func(context.Context) error {

@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/advice"
 )
 
@@ -24,6 +25,8 @@ type Cluster struct {
 	GroupsMissing []int32 `json:"groups_missing_from,omitempty"`
 	// the nodes that may be running and whose clients the list of clients lacks
 	ClientsMissing []int32 `json:"clients_missing_from,omitempty"`
+	// the link to another cluster, summed over the nodes
+	Mirror *operation.MirrorNode `json:"mirror,omitempty"`
 	// the new samples of the nodes other than the displayed one
 	Samples map[int32]NodeSamples `json:"samples,omitempty"`
 }
@@ -72,6 +75,11 @@ func mergeCluster(s *Snapshot, req PollRequest, view *admin.Cluster, byNode map[
 		// The others have replaced a node that is cut off from them as leader and as coordinator.
 		shares = slices.DeleteFunc(shares, func(r *Snapshot) bool { return viewRank(r.node()) < 2 })
 	}
+	var mirrors []*operation.MirrorNode
+	for _, r := range shares {
+		mirrors = append(mirrors, r.node().Mirror)
+	}
+	c.Mirror = operation.SumMirrorNodes(mirrors...)
 	var failures []string
 	keep := func(err error) {
 		if err != nil {

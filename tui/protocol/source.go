@@ -181,7 +181,7 @@ func (sv *survey) snapshot(req live.PollRequest) *live.Snapshot {
 			IsKafka: st.IsKafka(), Produced: sv.produced, Consumed: sv.consumed, Archive: st.Archive,
 		},
 	}
-	s.Cluster = &live.Cluster{Diagnostics: sv.diagnostics, Groups: s.Overview.Groups}
+	s.Cluster = &live.Cluster{Diagnostics: sv.diagnostics, Groups: s.Overview.Groups, Mirror: st.Mirror}
 	s.Cluster.View, s.Nodes = describeNodes(st, sv.at)
 	var failures [4]error
 	if req.Topics != nil {

@@ -123,6 +123,7 @@ func (s *adminSource) Snapshot() admin.Snapshot {
 		Raft:       s.raftState(),
 		Cluster:    s.clusterStatus(),
 		Archive:    b.ArchiveReport(),
+		Mirror:     b.MirrorNode(),
 		Incidents:  st.Incidents,
 	}
 	clock := b.Clock()

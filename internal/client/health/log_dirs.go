@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/kafka"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
@@ -19,6 +20,7 @@ const diskReserveKey = "chronik.disk.reserve.bytes"
 // offline replicas. chronik reports them in its DescribeLogDirs response.
 func (st *Status) addNodeProblems(sv *survey) {
 	var unanswered []int32
+	var mirrors []*operation.MirrorNode
 	responded := true
 	for _, id := range sv.reachable(sv.meta.Brokers.NodeIDs()) {
 		report := sv.brokers[id].problems
@@ -28,6 +30,7 @@ func (st *Status) addNodeProblems(sv *survey) {
 			continue
 		}
 		st.Archive = archivereport.Better(st.Archive, report.Archive)
+		mirrors = append(mirrors, report.Mirror)
 		if report.Clock != nil {
 			st.ClockPauses = append(st.ClockPauses, clockPause{id, *report.Clock})
 		}
@@ -37,6 +40,7 @@ func (st *Status) addNodeProblems(sv *survey) {
 		st.Blocked = append(st.Blocked, BlockedReplicas(id, *report)...)
 		st.OfflineReplicas = append(st.OfflineReplicas, offlineReplicasOf(id, *report)...)
 	}
+	st.Mirror = operation.SumMirrorNodes(mirrors...)
 	if len(unanswered) > 0 {
 		which, _ := kafkatext.Nodes(unanswered)
 		st.Unchecked = append(st.Unchecked, fmt.Sprintf("the disks and conditions of %s cannot be read%s", which,

@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
@@ -55,6 +56,8 @@ type Status struct {
 	Throttled []ThrottledPartition `json:"throttled,omitempty"`
 	// the state of the continuous backup; absent if no node reports one
 	Archive *archivereport.Report `json:"archive,omitempty"`
+	// the link to another cluster, summed over the nodes; absent if no node reports one
+	Mirror *operation.MirrorNode `json:"mirror,omitempty"`
 	// set if the bootstrap addresses belong to different clusters
 	SeparateClusters []SeparateCluster `json:"separate_clusters,omitempty"`
 
@@ -229,6 +232,9 @@ func (st *Status) Lines() []string {
 	}
 	if st.Archive != nil {
 		w.addf("archive: %s", st.Archive.Summary())
+	}
+	if st.Mirror != nil {
+		w.addf("mirror of %s", kafkatext.MirrorSummary(st.Mirror))
 	}
 	w.addAll("not checked: ", st.Unchecked)
 	w.addAll("next: ", st.Next)

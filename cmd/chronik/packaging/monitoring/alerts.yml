@@ -236,6 +236,32 @@ groups:
           summary: The archive of {{ $labels.job }} has missing or corrupt objects.
           next_step: Run `chronik archive verify URL --deep`, which lists the points that cannot be restored.
 
+  - name: chronik-mirror
+    rules:
+      - alert: ChronikMirrorStopped
+        expr: max by (job) (chronik_conditions{kind="mirror_stopped"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The mirror of {{ $labels.job }} has stopped partitions or cannot copy topics.
+          next_step: Run `chronik mirror status`, which gives the cause and the next step.
+
+      - alert: ChronikMirrorFailing
+        expr: max by (job) (chronik_conditions{kind="mirror_failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes of {{ $labels.job }} cannot use the source of the mirror.
+          next_step: Run `chronik mirror status`, which shows the error of each node.
+
+      - alert: ChronikMirrorLagging
+        expr: max by (job) (chronik_conditions{kind="mirror_lagging"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The mirror of {{ $labels.job }} is behind, so a failover would lose or repeat more records.
+          next_step: Run `chronik mirror status`, which shows the partitions that lag and the limit of the rate.
+
   - name: chronik-clients
     rules:
       - alert: ChronikProduceRequestsFailing
