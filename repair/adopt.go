@@ -20,7 +20,7 @@ import (
 // KnownPartition is a partition as the metadata describes it.
 type KnownPartition struct {
 	logstate.Identity
-	Epoch         int32 // leader epoch
+	Epoch int32 // leader epoch
 	// SingleReplica means that no other log has the partition's offsets: the replication factor is 1, and the topic is
 	// not mirrored.
 	SingleReplica bool

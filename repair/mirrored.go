@@ -23,7 +23,9 @@ type mirroredPartition struct {
 }
 
 // keepsIntactRecords reports whether the intact records after the damage of a partition stay.
-func (d *Draft) keepsIntactRecords(p *mirroredPartition) bool { return d.KeepMirrored || !p.isFollowing }
+func (d *Draft) keepsIntactRecords(p *mirroredPartition) bool {
+	return d.KeepMirrored || !p.isFollowing
+}
 
 // willTruncate reports whether truncateMirrored removes what replaces a damaged range of a partition.
 func (d *Draft) willTruncate(name string, isAtEnd bool) bool {

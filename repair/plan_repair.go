@@ -321,7 +321,8 @@ func (d *Draft) loadMetadata(o *recovery.Options) ([]KnownPartition, error) {
 			})
 			if name := logstate.DirName(t.Name, id.Partition); t.Mirror.IsFed() && d.mirrored[name] == nil {
 				_, isStopped := t.Mirror.Stops[id.Partition]
-				d.mirrored[name] = &mirroredPartition{id: id, isFollowing: !isStopped && !t.Mirror.In(metadata.Reverted)}
+				isFollowing := !isStopped && !t.Mirror.In(metadata.Reverted)
+				d.mirrored[name] = &mirroredPartition{id: id, isFollowing: isFollowing}
 			}
 		}
 	}

@@ -172,7 +172,8 @@ func writeCertificate(n *node.Node, lifetime time.Duration) error {
 
 // start starts the nodes, creates the topics of the load and of all incidents, and starts the load.
 func (c *cluster) start() (err error) {
-	if err := node.InParallel(append([]*node.Node{c.single, c.backedUp, c.source}, c.Nodes...), c.startNode); err != nil {
+	all := append([]*node.Node{c.single, c.backedUp, c.source}, c.Nodes...)
+	if err := node.InParallel(all, c.startNode); err != nil {
 		return err
 	}
 	if c.client, err = c.newClient(); err != nil {

@@ -38,7 +38,9 @@ func (n *names) describeMirrorCommand(command *metapb.Command) string {
 			text += ", with forwarded writes"
 		}
 		if adopted := c.SetMirror.Adopt; len(adopted) > 0 {
-			text += "; it adopted " + listOf(adopted, func(a *metapb.RaiseMirrorEpoch) string { return n.topic(a.TopicId) })
+			text += "; it adopted " + listOf(adopted, func(a *metapb.RaiseMirrorEpoch) string {
+				return n.topic(a.TopicId)
+			})
 		}
 		return text
 	case *metapb.Command_StopMirror:

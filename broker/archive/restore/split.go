@@ -15,12 +15,12 @@ import (
 // SplitTransaction describes the transactions of one producer that a point has committed in some partitions only.
 type SplitTransaction struct {
 	ProducerID int64 `json:"producer_id"`
-	// Lacking has each partition that aborts or lacks records of such a transaction, with the offset from which it does.
-	// Committed has commit markers in the other partitions, and may omit some of them.
+	// Lacking has each partition that aborts or lacks records of such a transaction, with the offset from which it
+	// does. Committed has commit markers in the other partitions, and may omit some of them.
 	Committed []PartitionOffset `json:"committed"`
 	Lacking   []PartitionOffset `json:"lacking"`
-	// Certain means that the producer's epoch proves that both are parts of one transaction. Before KIP-890, consecutive
-	// transactions have the same epoch, and the parts may belong to different ones.
+	// Certain means that the producer's epoch proves that both are parts of one transaction. Before KIP-890,
+	// consecutive transactions have the same epoch, and the parts may belong to different ones.
 	Certain bool `json:"certain"`
 }
 

@@ -71,9 +71,9 @@ func FindHanging(s *session.Session, set kadm.TopicsSet) ([]Open, error) {
 	return hanging, session.FirstError(err, scanErr)
 }
 
-// MirroredTopics returns the topics that follow the source of a mirror, whose coordinators own the transactions in them.
-// The result is empty if the cluster does not tell, as Apache Kafka does not. Such a transaction then looks like a
-// hanging one, but its log rejects a marker.
+// MirroredTopics returns the topics that follow the source of a mirror, whose coordinators own the transactions in
+// them. The result is empty if the cluster does not tell, as Apache Kafka does not. Such a transaction then looks like
+// a hanging one, but its log rejects a marker.
 func MirroredTopics(s *session.Session) map[string]bool {
 	var link operation.Mirror
 	query := operation.MirrorQuery{Brief: true}
