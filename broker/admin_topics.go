@@ -152,7 +152,7 @@ func checkReservedName(name string) error {
 	if strings.EqualFold(name, "__cluster_metadata") {
 		return node.Errorf(kerr.InvalidRequest, "%s is reserved for the metadata log", name)
 	}
-	for _, internal := range []string{metadata.OffsetsTopic, metadata.TransactionTopic, "__share_group_state"} {
+	for _, internal := range []string{metadata.OffsetsTopic, metadata.TransactionTopic, metadata.ShareStateTopic} {
 		if strings.EqualFold(name, internal) {
 			return node.Errorf(kerr.InvalidTopicException, "%s is an internal topic, which only brokers create",
 				internal)
@@ -296,6 +296,13 @@ func (a *Admin) EnsureTransactionTopic(ctx context.Context) error {
 	cfg := a.meta.Config()
 	return a.ensureInternalTopic(ctx, metadata.TransactionTopic,
 		cfg.TransactionTopicPartitions(), cfg.TransactionTopicReplicationFactor(), cfg.TransactionTopic())
+}
+
+// EnsureShareStateTopic creates __share_group_state if it is missing.
+func (a *Admin) EnsureShareStateTopic(ctx context.Context) error {
+	cfg := a.meta.Config()
+	return a.ensureInternalTopic(ctx, metadata.ShareStateTopic,
+		cfg.ShareTopicPartitions(), cfg.ShareTopicReplicationFactor(), cfg.ShareTopic())
 }
 
 func (a *Admin) ensureInternalTopic(

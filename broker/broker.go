@@ -28,6 +28,7 @@ import (
 	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/reconciler"
+	"chronik.dev/chronik/broker/sharing"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/internal/vfs"
@@ -86,6 +87,7 @@ type Broker struct {
 	leaders      *serving.LeaderLogs
 	coordinators *txnrouter.Coordinators
 	txns         *txnrouter.Router
+	shares       *sharing.Manager
 	reconciler   *reconciler.Reconciler
 	cleaner      *cleaner.Cleaner
 	offline      *resync.OfflineLogs
@@ -173,6 +175,7 @@ func newBroker(o Options, dir *datadir.Dir, archiveStore store.Store, started ti
 	b.offline = resync.NewOfflineLogs(p)
 	b.resyncer = resync.New(p, b.registrar, b.replication, b.offline)
 	b.reconciler = reconciler.New(p, b.replication, b.coordinators, b.offline)
+	b.shares = sharing.New(p, b.coordinators, b)
 	b.mirror = mirror.New(p, mirror.Options{
 		Leaders: b.leaders, Coordinators: b.coordinators, ObserveAppend: b.registrar.ObserveAppend,
 		EnsureOffsetsTopic: func(ctx context.Context) error { return b.EnsureOffsetsTopic(ctx) },
@@ -250,6 +253,7 @@ func (b *Broker) startBackground() {
 		b.trash.Run,
 		b.mirror.Run,
 		b.txns.RunFedTransactionAborts,
+		b.shares.Run,
 	} {
 		b.background.Go(run)
 	}

@@ -58,6 +58,7 @@ func (b *Broker) findFailedCoordinators() (all []condition.Condition) {
 	}
 	add(metadata.OffsetsTopic, "groups", b.Groups().LoadErrors())
 	add(metadata.TransactionTopic, "transactional IDs", b.Transactions().LoadErrors())
+	add(metadata.ShareStateTopic, "share partitions", b.coordinators.Shares().LoadErrors())
 	return all
 }
 

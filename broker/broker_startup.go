@@ -118,7 +118,7 @@ func (b *Broker) recoverNode(ctx context.Context, o Options) error {
 	if err := b.recoverLogs(o, firstStartup); err != nil {
 		return err
 	}
-	b.coordinators.Start(b.txns, b.mirror.AdmitGroup)
+	b.coordinators.Start(b.txns, b.mirror.AdmitGroup, b.shares.CallAll)
 	b.startReplication()
 	if firstStartup {
 		// This comes last: after a crash before this point, the next startup begins from scratch.
@@ -167,7 +167,7 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	return b.guard.StartProbes(ctx, &peerHandler{
 		life: b.life, meta: meta, guard: b.guard, membership: b.membership, heartbeats: b.heartbeats,
 		replication: b.replication, txns: b.txns, backlogs: b.measureBacklogs, archiver: b.archiver,
-		mirror: b.mirror,
+		mirror: b.mirror, shares: b.shares,
 	})
 }
 

@@ -29,6 +29,7 @@ func (b *Broker) operationHandlers() map[string]operationHandler {
 		operation.CheckRoom:       typedOperation(b.checkRestoreRoom),
 		operation.RestoreStatus:   typedOperation(b.restoreStatus),
 		operation.FinishRestore:   typedOperation(b.finishRestore),
+		operation.ShareRecords:    typedOperation(b.shares.ListRecords),
 		operation.CancelRestore:   typedOperation(b.cancelRestore),
 		operation.StartMirror:     typedOperation(b.mirror.Start),
 		operation.MirrorStatus:    typedOperation(b.mirror.Status),

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/sharing"
 )
 
 // peerHandler implements peer.Handler: it dispatches the requests of other nodes to the parts of this one. It serves
@@ -26,6 +27,7 @@ type peerHandler struct {
 	heartbeats  *membership.Heartbeater
 	replication *serving.Replication
 	txns        *txnrouter.Router
+	shares      *sharing.Manager
 	backlogs    func(*peerpb.BacklogsRequest) *peerpb.BacklogsResponse
 	archiver    *archiver.Archiver // may be nil
 	mirror      *mirror.Mirror
@@ -75,6 +77,11 @@ func (h *peerHandler) Backlogs(r *peerpb.BacklogsRequest) *peerpb.BacklogsRespon
 		return &peerpb.BacklogsResponse{}
 	}
 	return h.backlogs(r)
+}
+
+// Share handles a request to this node's share coordinator.
+func (h *peerHandler) Share(ctx context.Context, r *peerpb.ShareRequest) (*peerpb.ShareResponse, error) {
+	return h.shares.HandleCall(ctx, r)
 }
 
 // Archive handles a call of another node's archiver.

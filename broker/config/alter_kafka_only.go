@@ -16,7 +16,7 @@ var ineffectiveKeys = func() map[string]*Key {
 	for t, names := range map[Type]string{
 		Boolean: `follower.fetch.last.tiered.offset.enable transaction.partition.verification.enable`,
 		Short:   `sasl.login.refresh.buffer.seconds sasl.login.refresh.min.period.seconds`,
-		Int: `background.threads group.coordinator.cached.buffer.max.bytes group.share.assignment.interval.ms
+		Int: `background.threads group.coordinator.cached.buffer.max.bytes
 			group.streams.assignment.interval.ms log.cleaner.io.buffer.size log.cleaner.threads num.io.threads
 			num.network.threads num.recovery.threads.per.data.dir num.replica.fetchers remote.fetch.max.wait.ms
 			remote.log.manager.copier.thread.pool.size remote.log.manager.expiration.thread.pool.size

@@ -229,8 +229,8 @@ var brokerSchema = []*Key{
 		atLeast(0)),
 	key("group.max.size", Int, "2147483647", "Maximum number of members in a classic group.", atLeast(1)),
 	key("group.coordinator.rebalance.protocols", List, "classic,consumer",
-		"Enabled group protocols; consumer is the protocol of KIP-848. share and streams are accepted, but those "+
-			"groups are not supported.",
+		"Enabled group protocols; consumer is the protocol of KIP-848. streams is accepted, but those groups are "+
+			"not supported. share has no effect, because the feature share.version enables share groups.",
 		groupProtocols),
 	key("group.consumer.session.timeout.ms", Int, "45000",
 		"Consumer protocol: a member that sends no heartbeat for this long is removed from its group.",

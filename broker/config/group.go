@@ -13,8 +13,20 @@ type ConsumerGroup struct {
 	SessionTimeout, HeartbeatInterval, AssignmentInterval int64
 }
 
-// groupKeys maps each group key that can be set to the broker keys that give its default, minimum and maximum.
-var groupKeys = map[string]struct{ def, low, high string }{
+// groupKey names the broker keys that give the default, the minimum and the maximum of a numeric group key.
+type groupKey struct{ def, low, high string }
+
+// groupKeys holds the group keys that can be set.
+var groupKeys = map[string]groupKey{
+	"share.assignment.interval.ms":     shareGroupKey("assignment.interval.ms"),
+	"share.delivery.count.limit":       shareGroupKey("delivery.count.limit"),
+	"share.heartbeat.interval.ms":      shareGroupKey("heartbeat.interval.ms"),
+	"share.partition.max.record.locks": shareGroupKey("partition.max.record.locks"),
+	"share.record.lock.duration.ms":    shareGroupKey("record.lock.duration.ms"),
+	"share.session.timeout.ms":         shareGroupKey("session.timeout.ms"),
+	"share.auto.offset.reset":          {},
+	"share.isolation.level":            {},
+	"share.renew.acknowledge.enable":   {},
 	"consumer.assignment.interval.ms": {
 		"group.consumer.assignment.interval.ms", "group.consumer.min.assignment.interval.ms",
 		"group.consumer.max.assignment.interval.ms",
@@ -42,15 +54,20 @@ func GroupKeys() []*Key {
 
 // ConsumerGroup returns the effective configuration of a group with the given overrides.
 func (c *Config) ConsumerGroup(overrides map[string]string) ConsumerGroup {
-	n := func(key string) int64 {
-		if v, err := strconv.ParseInt(overrides[key], 10, 64); err == nil {
-			return v
-		}
-		return c.number(groupKeys[key].def)
-	}
+	n := func(key string) int64 { return c.groupNumber(overrides, key) }
 	return ConsumerGroup{SessionTimeout: n("consumer.session.timeout.ms"),
 		HeartbeatInterval:  n("consumer.heartbeat.interval.ms"),
 		AssignmentInterval: n("consumer.assignment.interval.ms")}
+}
+
+// groupNumber returns the effective value of a numeric group key.
+func (c *Config) groupNumber(overrides map[string]string, key string) int64 {
+	if text, set := overrides[key]; set {
+		if v, err := strconv.ParseInt(text, 10, 64); err == nil {
+			return v
+		}
+	}
+	return c.number(groupKeys[key].def)
 }
 
 // AlterGroup validates operations on a group whose overrides are current, and returns the keys to set and delete.
@@ -73,6 +90,9 @@ func (c *Config) AlterGroup(current map[string]string, ops []Op) (sets map[strin
 		if err := keys[name].validate(sets[name]); err != nil {
 			return nil, nil, reject("%v", err)
 		}
+		if k.def == "" {
+			continue
+		}
 		if n, _ := strconv.ParseInt(sets[name], 10, 64); n < c.number(k.low) || n > c.number(k.high) {
 			return nil, nil, reject("must be between %s=%d and %s=%d", k.low, c.number(k.low), k.high, c.number(k.high))
 		}
@@ -83,10 +103,14 @@ func (c *Config) AlterGroup(current map[string]string, ops []Op) (sets map[strin
 		after = map[string]string{}
 	}
 	maps.Copy(after, sets)
-	if g := c.ConsumerGroup(after); len(sets) > 0 && g.SessionTimeout <= g.HeartbeatInterval {
-		return nil, nil, &Error{
-			Key: "consumer.session.timeout.ms", Value: fmt.Sprint(g.SessionTimeout),
-			Message: fmt.Sprintf("must be longer than the heartbeat interval of %d ms", g.HeartbeatInterval),
+	for _, kind := range [...]string{"consumer", "share"} {
+		key := kind + ".session.timeout.ms"
+		timeout, interval := c.groupNumber(after, key), c.groupNumber(after, kind+".heartbeat.interval.ms")
+		if len(sets) > 0 && timeout <= interval {
+			return nil, nil, &Error{
+				Key: key, Value: fmt.Sprint(timeout),
+				Message: fmt.Sprintf("must be longer than the heartbeat interval of %d ms", interval),
+			}
 		}
 	}
 	return sets, deletes, nil
@@ -101,7 +125,9 @@ func (c *Config) GroupEntries(overrides map[string]string) []Entry {
 		if !ok {
 			continue
 		}
-		e.ReadOnly, e.Synonyms = false, c.synonyms([]string{k.def})
+		if e.ReadOnly = false; k.def != "" {
+			e.Synonyms = c.synonyms([]string{k.def})
+		}
 		if v, set := overrides[e.Name]; set {
 			e.Synonyms = slices.Insert(e.Synonyms, 0, Synonym{e.Name, v, DynamicGroup})
 		}

@@ -5,19 +5,19 @@ import (
 	"log/slog"
 )
 
-// groupSchema defines Kafka's group keys. The keys of share groups (KIP-932) and streams groups (KIP-1071) always have
-// their defaults, because those groups are not supported. Classic groups have no keys.
+// groupSchema defines Kafka's group keys. The keys of streams groups (KIP-1071) always have their defaults,
+// because those groups are not supported. Classic groups have no keys.
 var groupSchema = []*Key{
 	key("consumer.assignment.interval.ms", Int, "1000", "Minimum time between two assignments of a consumer group."),
 	key("consumer.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of a consumer group's members."),
 	key("consumer.session.timeout.ms", Int, "45000",
 		"A consumer group member that sends no heartbeat for this long is removed."),
 	key("share.assignment.interval.ms", Int, "1000", "Minimum time between two assignments of a share group."),
-	key("share.auto.offset.reset", String, "latest", "Where a share group starts reading."),
+	key("share.auto.offset.reset", String, "latest", "Where a share group starts reading.", offsetReset),
 	key("share.delivery.count.limit", Int, "5", "Maximum number of times that a record is delivered to a share group."),
 	key("share.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of a share group's members."),
 	key("share.isolation.level", String, "read_uncommitted",
-		"Whether a share group reads records of open transactions."),
+		"Whether a share group reads records of open transactions.", oneOf("read_uncommitted", "read_committed")),
 	key("share.partition.max.record.locks", Int, "2000",
 		"Maximum number of records per partition that a share group may have locked."),
 	key("share.record.lock.duration.ms", Int, "30000", "How long a share group member may keep a record locked."),

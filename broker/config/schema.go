@@ -244,7 +244,7 @@ func indexByName(keys []*Key) map[string]*Key {
 
 var (
 	brokerKeys = indexByName(
-		slices.Concat(brokerSchema, securitySchema, reassignmentSchema, archiveSchema, mirrorSchema))
+		slices.Concat(brokerSchema, shareSchema, securitySchema, reassignmentSchema, archiveSchema, mirrorSchema))
 	topicKeys = indexByName(topicSchema)
 )
 

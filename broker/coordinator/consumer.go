@@ -175,6 +175,8 @@ func (s *groupShard) consumerGroup(name string, join bool) (*groupEntry, *group.
 	case e != nil && e.State() == group.Dead:
 		// The group is being deleted. The error is retriable, and the retry creates a new group.
 		return nil, &group.Rejection{Code: group.NotAvailable}
+	case e != nil && e.consumer.IsShare():
+		return nil, &group.Rejection{Code: group.GroupIDNotFound, Message: fmt.Sprintf("%s is a share group", name)}
 	case e != nil && e.consumer != nil:
 		e.consumer.SetSettings(s.c.consumerSettings(name))
 		return e, nil
@@ -240,7 +242,7 @@ func (c *Coordinator) ConsumerGroupDescribe(
 		}
 		c.runOnGroup(name, func(s *groupShard) {
 			e := s.get(name)
-			if e == nil || e.consumer == nil || e.State() == group.Dead {
+			if e == nil || e.consumer == nil || e.consumer.IsShare() || e.State() == group.Dead {
 				fail(group.GroupIDNotFound, fmt.Sprintf("group %s does not exist or does not use the consumer protocol",
 					name))
 				return

@@ -1,6 +1,7 @@
-// Package coordinator implements the group coordinator (Coordinator) and the transaction coordinator (TxnCoordinator).
-// They keep their state in __consumer_offsets and __transaction_state. The protocol rules are in the packages group and
-// txn, which have no clock, goroutines or I/O.
+// Package coordinator implements the group coordinator (Coordinator), the transaction coordinator (TxnCoordinator) and
+// the share coordinator (ShareCoordinator). They keep their state in __consumer_offsets, __transaction_state and
+// __share_group_state. The protocol rules are in the packages group, txn and share, which
+// have no clock, goroutines or I/O.
 //
 // A group or transactional ID belongs to the partition of its internal topic that its name hashes to, with Kafka's
 // hash. The state of one partition is a shard. Each shard has an event queue, which is processed in order by a
@@ -25,6 +26,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/group"
+	"chronik.dev/chronik/broker/coordinator/share"
 )
 
 // Store is a coordinator's view of its internal topic.
@@ -74,6 +76,10 @@ type Options struct {
 	GroupOverrides func(group string) map[string]string
 	Now            func() time.Time // nil means time.Now
 	Logger         *slog.Logger     // nil discards the log
+
+	// CallShares sends requests to the share coordinators, on any node, and waits for their results. Only share groups
+	// need it.
+	CallShares func([]share.Request) ([]share.State, []group.Code)
 
 	// MayExpire reports whether the clock can be trusted to expire offsets. nil means always.
 	MayExpire func() bool

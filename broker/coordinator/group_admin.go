@@ -147,6 +147,10 @@ func (c *Coordinator) DeleteGroups(req *kmsg.DeleteGroupsRequest, done func(*kms
 				reply(code)
 				return
 			}
+			if e.consumer.IsShare() {
+				s.deleteShareGroup(e, reply)
+				return
+			}
 			s.saveOffsets(e, e.Offsets(), group.GroupDeleted)
 			s.deleteGroup(e, reply)
 		}, reply)

@@ -26,6 +26,8 @@ type groupEntry struct {
 	// deferredJoins are heartbeats that would upgrade the group while Group's metadata is being written. They are
 	// repeated after that write.
 	deferredJoins []func()
+	// initializeAfter is when a share group may try again to initialize states.
+	initializeAfter int64
 }
 
 // groupTask is a queued request for a group.
@@ -60,6 +62,10 @@ func (s *groupShard) replyWhenDurable(e *groupEntry, reply func(group.Code)) {
 
 // flushConsumer writes the pending records of e.consumer, and then replies to the requests that produced them.
 func (s *groupShard) flushConsumer(e *groupEntry) {
+	// A reply has started callShares, which flushes when it ends.
+	if e.writing {
+		return
+	}
 	replies := e.replies
 	e.replies = nil
 	replyAll := func(code group.Code) {
@@ -127,8 +133,8 @@ func (s *groupShard) onConsumerWritten(e *groupEntry, classic *group.Group, code
 	case code != group.None && upgrading:
 		// The upgrade failed. Group still holds the classic members, and their deadlines apply again.
 		e.consumer = nil
-		s.scheduleDeadline(e)
-	case code != group.None:
+		s.updateGroup(e)
+	case code != group.None, e.consumer.IsShare():
 	case upgrading:
 		s.sendReplies(e.FinishUpgrade(now))
 		s.c.opts.Logger.Info("group upgraded to the consumer protocol", "group", e.ID())
@@ -161,7 +167,7 @@ func (s *groupShard) tickConsumer(e *groupEntry) {
 		// flushConsumer schedules the next deadline.
 		return
 	}
-	e.consumer.SetSettings(s.c.consumerSettings(e.ID()))
+	s.c.refreshSettings(e)
 	e.consumer.Tick(s.c.now())
 	s.flushConsumer(e)
 }
@@ -176,9 +182,10 @@ func (e *groupEntry) NextDeadline() (int64, bool) {
 	return e.Group.NextDeadline()
 }
 
-// IsRemovable reports whether the group has no members, no offsets and no write in progress.
+// IsRemovable reports whether the group has no members, no offsets and no write in progress. A share group never
+// expires.
 func (e *groupEntry) IsRemovable() bool {
-	return e.Group.IsRemovable() && !e.writing && (e.consumer == nil || e.consumer.Empty())
+	return e.Group.IsRemovable() && !e.writing && (e.consumer == nil || e.consumer.Empty()) && !e.consumer.IsShare()
 }
 
 // isTransient reports whether the group is empty and has no record of its own, so that it needs no tombstone.
@@ -213,6 +220,9 @@ func (e *groupEntry) ValidateDelete() group.Code {
 
 // listing returns the group's state, type and protocol type for ListGroups.
 func (e *groupEntry) listing() (state, kind, protocolType string) {
+	if e.consumer.IsShare() {
+		return e.consumer.State(), shareType, shareType
+	}
 	if e.consumer != nil {
 		return e.consumer.State(), consumerType, "consumer"
 	}

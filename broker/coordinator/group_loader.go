@@ -31,7 +31,7 @@ func (s *groupShard) load(previous *groupShard) {
 			// from now.
 			e.ResumeSessions(now)
 			if e.consumer != nil {
-				e.consumer.SetSettings(s.c.consumerSettings(name))
+				s.c.refreshSettings(e)
 				e.consumer.ResumeSessions(now)
 			}
 			s.scheduleDeadline(e)
@@ -165,24 +165,28 @@ func (l *groupLoader) applyKey(key group.Key, r batch.Record) error {
 	return nil
 }
 
-// applyConsumer is applyKey for the records of the consumer protocol. A tombstone for the group epoch deletes the
-// consumer group.
+// applyConsumer is applyKey for the records of consumer and share groups. A tombstone for the group epoch deletes the
+// group.
 func (l *groupLoader) applyConsumer(e *groupEntry, key group.Key, value []byte) error {
 	if value == nil {
 		if e.consumer != nil {
 			e.consumer.Apply(key, nil)
 		}
-		if key.Kind == group.ConsumerEpochKey {
+		if key.Kind == group.ConsumerEpochKey || key.Kind == group.ShareEpochKey {
 			e.consumer = nil
 		}
 		return nil
 	}
-	v, err := group.ParseValue(key.Kind, value)
+	parse, create := group.ParseValue, group.NewConsumerGroup
+	if key.Kind.IsShare() {
+		parse, create = group.ParseShareValue, group.NewShareGroup
+	}
+	v, err := parse(key.Kind, value)
 	if err != nil {
 		return err
 	}
 	if e.consumer == nil {
-		e.consumer = group.NewConsumerGroup(key.Group, group.ConsumerSettings{})
+		e.consumer = create(key.Group, group.ConsumerSettings{})
 	}
 	e.consumer.Apply(key, v)
 	return nil

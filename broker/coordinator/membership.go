@@ -50,6 +50,10 @@ func (c *Coordinator) JoinGroup(client Client, req *kmsg.JoinGroupRequest, done 
 			return
 		}
 		e := s.getOrCreate(req.Group)
+		if e.consumer.IsShare() {
+			reject(group.InconsistentProtocol)
+			return
+		}
 		if e.consumer != nil {
 			s.classicJoinConsumerGroup(e, r, reply, join)
 			return
@@ -118,7 +122,7 @@ func (c *Coordinator) SyncGroup(req *kmsg.SyncGroupRequest, done func(*kmsg.Sync
 	}
 	c.runOnGroup(req.Group, func(s *groupShard) {
 		e := s.get(req.Group)
-		if e == nil {
+		if e == nil || e.consumer.IsShare() {
 			reject(group.UnknownMemberID)
 			return
 		}
@@ -160,7 +164,7 @@ func (c *Coordinator) Heartbeat(req *kmsg.HeartbeatRequest, done func(*kmsg.Hear
 	}
 	c.runOnGroup(req.Group, func(s *groupShard) {
 		e := s.get(req.Group)
-		if e == nil {
+		if e == nil || e.consumer.IsShare() {
 			reply(group.UnknownMemberID)
 			return
 		}
@@ -205,7 +209,7 @@ func (c *Coordinator) LeaveGroup(req *kmsg.LeaveGroupRequest, done func(*kmsg.Le
 	}
 	c.runOnGroup(req.Group, func(s *groupShard) {
 		e := s.get(req.Group)
-		if e == nil {
+		if e == nil || e.consumer.IsShare() {
 			if req.Version < 3 {
 				reject(group.UnknownMemberID)
 				return

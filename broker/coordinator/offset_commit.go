@@ -167,6 +167,8 @@ func (s *groupShard) groupForCommit(req *kmsg.OffsetCommitRequest, offsets []pen
 	case e == nil:
 		// Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
 		return nil, group.IllegalGeneration
+	case e.consumer.IsShare():
+		return nil, group.GroupIDNotFound
 	case e.consumer != nil:
 		return e, e.validateCommit(req, offsets)
 	}
@@ -190,7 +192,7 @@ func (c *Coordinator) OffsetDelete(req *kmsg.OffsetDeleteRequest, done func(*kms
 	}
 	c.runOnGroup(req.Group, func(s *groupShard) {
 		e := s.get(req.Group)
-		if e == nil {
+		if e == nil || e.consumer.IsShare() {
 			reject(group.GroupIDNotFound)
 			return
 		}

@@ -126,18 +126,22 @@ func (s *groupShard) groupSaves(name string) []*save {
 
 // saveOffsets saves the committed offsets of partitions that are about to be deleted or overwritten.
 func (s *groupShard) saveOffsets(e *groupEntry, partitions []group.Partition, reason group.SaveReason) {
-	if s.c.opts.UndeleteMs == nil {
-		return
+	if s.c.opts.UndeleteMs != nil {
+		s.saveForUndelete(e.ID(), group.Saved{Reason: reason, Offsets: committedOffsets(e, partitions)})
 	}
-	keepMs, offsets := s.c.opts.UndeleteMs(), committedOffsets(e, partitions)
-	if reason == group.Undeleted {
+}
+
+// saveForUndelete sets the times of a save and writes it, unless undelete is disabled.
+func (s *groupShard) saveForUndelete(name string, v group.Saved) {
+	keepMs := s.c.opts.UndeleteMs()
+	if v.Reason == group.Undeleted {
 		// This save is written even if it is empty, because it also pauses the expiry of the group's offsets.
 		keepMs = max(keepMs, undeleteExpiryPause.Milliseconds())
-	} else if keepMs == 0 || len(offsets) == 0 {
+	} else if keepMs == 0 || len(v.Offsets) == 0 {
 		return
 	}
-	now, name := s.c.now(), e.ID()
-	v := group.Saved{Reason: reason, Time: now, ExpireTime: now + min(keepMs, 1<<50), Offsets: offsets}
+	v.Time = s.c.now()
+	v.ExpireTime = v.Time + min(keepMs, 1<<50)
 	s.writeSave(name, v, func(code group.Code) {
 		if code != group.None {
 			s.c.opts.Logger.Warn("cannot save the offsets of a group for undelete", "group", name, "code", code)
@@ -252,8 +256,8 @@ func (c *Coordinator) ListSavedOffsets(done func([]operation.SavedOffsets, group
 }
 
 // UndeleteOffsets describes saved offsets of a group, and with apply commits them again. The offsets that they replace
-// are saved in turn. The result is GROUP_ID_NOT_FOUND if there is no such save, and NON_EMPTY_GROUP if the group has
-// members.
+// are saved in turn. The result is GROUP_ID_NOT_FOUND if there is no such save, NON_EMPTY_GROUP if the group has
+// members, and INCONSISTENT_GROUP_PROTOCOL if only one of the save and the group is of a share group.
 func (c *Coordinator) UndeleteOffsets(
 	which operation.GroupSelection, apply bool, done func(operation.SavedOffsets, group.Code),
 ) {
@@ -274,6 +278,10 @@ func (c *Coordinator) UndeleteOffsets(
 			return
 		}
 		v := saves[len(saves)-1]
+		if e != nil && e.consumer.IsShare() != v.Share {
+			reject(group.InconsistentProtocol)
+			return
+		}
 		result, offsets := c.planUndelete(name, e, v)
 		if which.Topic != "" {
 			offsets = slices.DeleteFunc(offsets, func(o group.SavedOffset) bool { return o.Topic != which.Topic })
@@ -289,19 +297,24 @@ func (c *Coordinator) UndeleteOffsets(
 			done(result, group.None)
 			return
 		}
+		finish := func(code group.Code) {
+			// A save stays if some of its offsets were left out, because they may still be wanted.
+			if code == group.None && len(offsets) == result.Partitions {
+				s.removeSave(name, v)
+			}
+			done(result, code)
+		}
+		if v.Share {
+			s.restoreShareOffsets(name, offsets, finish)
+			return
+		}
 		e = s.getOrCreate(name)
 		var partitions []group.Partition
 		for _, o := range offsets {
 			partitions = append(partitions, o.Partition)
 		}
 		s.saveOffsets(e, partitions, group.Undeleted)
-		s.restoreOffsets(e, offsets, func(code group.Code) {
-			// A save stays if some of its offsets were left out, because they may still be wanted.
-			if code == group.None && len(offsets) == result.Partitions {
-				s.removeSave(name, v)
-			}
-			done(result, code)
-		})
+		s.restoreOffsets(e, offsets, finish)
 	}, reject)
 }
 

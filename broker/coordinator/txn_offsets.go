@@ -129,7 +129,7 @@ func (s *groupShard) commitTxnOffsets(
 	e, code := s.getOrCreate(req.Group), group.None
 	// A request without member information comes from an old client or from a consumer that does not use group
 	// management, and is not validated.
-	if req.Generation >= 0 || req.MemberID != "" || req.InstanceID != nil {
+	if req.Generation >= 0 || req.MemberID != "" || req.InstanceID != nil || e.consumer.IsShare() {
 		e, code = s.groupForCommit(req, offsets)
 	}
 	// The group is being deleted. The producer retries.

@@ -13,7 +13,8 @@ import (
 // supportedAPIs returns the advertised APIs by key. Each has exactly the version range of Apache Kafka 4.3, and every
 // version is tested.
 func supportedAPIs() map[int16]*api {
-	list := slices.Concat(coreAPIs(), groupAPIs(), transactionAPIs(), securityAPIs(), adminAPIs(), disabledAPIs())
+	list := slices.Concat(coreAPIs(), groupAPIs(), shareAPIs(), transactionAPIs(), securityAPIs(), adminAPIs(),
+		disabledAPIs())
 	table := make(map[int16]*api, len(list))
 	for i := range list {
 		a := &list[i]
@@ -67,7 +68,7 @@ func groupAPIs() []api {
 		},
 		{
 			key: 10, max: 6, guard: typedGuard(guardFindCoordinator), run: syncHandler(findCoordinator),
-			unsupported: "share groups",
+			unsupported: "share coordinators, which only brokers look up",
 		},
 		{
 			key: 11, max: 9, retainsFrame: true, respondsLater: true,

@@ -20,8 +20,9 @@ type disabledFeature struct {
 
 var (
 	delegationTokens = disabledFeature{name: "delegation tokens", code: kerr.DelegationTokenAuthDisabled}
-	shareGroups      = disabledFeature{
-		"share groups", kerr.UnsupportedVersion, "chronik does not support share groups; use a consumer group",
+	shareState       = disabledFeature{
+		"calls between Kafka brokers", kerr.UnsupportedVersion,
+		"chronik's nodes exchange the state of share partitions on their peer listeners",
 	}
 	streamsGroups = disabledFeature{
 		"streams groups", kerr.UnsupportedVersion,
@@ -41,22 +42,15 @@ func disabledAPIs() []api {
 		delegationTokens.api(39, 1, 2, allowAll),
 		delegationTokens.api(40, 1, 2, allowAll),
 		delegationTokens.api(41, 1, 3, allowAll),
-		shareGroups.api(76, 1, 1, allowAll),
-		shareGroups.api(77, 1, 1, allowAll),
-		shareGroups.api(78, 1, 2, allowAll),
-		shareGroups.api(79, 1, 2, allowAll),
 		voterChanges.api(80, 0, 1, clusterGuard(acl.Alter, nil)),
 		voterChanges.api(81, 0, 0, clusterGuard(acl.Alter, nil)),
-		shareGroups.api(83, 0, 0, brokersOnly),
-		shareGroups.api(84, 0, 0, brokersOnly),
-		shareGroups.api(85, 0, 1, brokersOnly),
-		shareGroups.api(86, 0, 0, brokersOnly),
-		shareGroups.api(87, 0, 1, brokersOnly),
+		shareState.api(83, 0, 0, brokersOnly),
+		shareState.api(84, 0, 0, brokersOnly),
+		shareState.api(85, 0, 1, brokersOnly),
+		shareState.api(86, 0, 0, brokersOnly),
+		shareState.api(87, 0, 1, brokersOnly),
 		streamsGroups.api(88, 0, 0, allowAll),
 		streamsGroups.api(89, 0, 0, allowAll),
-		shareGroups.api(90, 0, 1, allowAll),
-		shareGroups.api(91, 0, 0, allowAll),
-		shareGroups.api(92, 0, 0, allowAll),
 	}
 }
 

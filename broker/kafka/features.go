@@ -22,7 +22,7 @@ const (
 
 // kafkaOnlyFeatures are the features of Kafka 4.3 that chronik does not have, with their levels in that release.
 var kafkaOnlyFeatures = map[string]int16{
-	"kraft.version": 1, "eligible.leader.replicas.version": 1, "share.version": 1, "streams.version": 1,
+	"kraft.version": 1, "eligible.leader.replicas.version": 1, "streams.version": 1,
 }
 
 // listFeatures adds the supported and the finalized features to an ApiVersions response. Clients of version 3 and below

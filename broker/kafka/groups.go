@@ -15,9 +15,16 @@ import (
 func groupHandler[Q kmsg.Request, R kmsg.Response](
 	fn func(g *coordinator.Coordinator, req Q, done func(R)),
 ) func(*call, []byte) error {
-	return asyncHandler(func(ca *call, req Q, done func(kmsg.Response)) {
+	return asyncHandler(onGroups(fn))
+}
+
+// onGroups turns a method of the group coordinator into a handler.
+func onGroups[Q kmsg.Request, R kmsg.Response](
+	fn func(g *coordinator.Coordinator, req Q, done func(R)),
+) func(*call, Q, func(kmsg.Response)) {
+	return func(ca *call, req Q, done func(kmsg.Response)) {
 		fn(ca.conn.server.broker.Groups(), req, func(resp R) { done(resp) })
-	})
+	}
 }
 
 func joinGroup(ca *call, req *kmsg.JoinGroupRequest, done func(kmsg.Response)) {

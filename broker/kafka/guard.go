@@ -197,7 +197,7 @@ func denyTopic[R any](list *[]R, topic any, code int16) bool {
 		p.Elem().FieldByName("Partition").Set(index)
 		p.Elem().FieldByName("ErrorCode").SetInt(int64(code))
 		// Unknown offsets are -1.
-		for _, name := range [...]string{"LowWatermark", "Offset"} {
+		for _, name := range [...]string{"LowWatermark", "Offset", "StartOffset"} {
 			if f := p.Elem().FieldByName(name); f.IsValid() {
 				f.SetInt(-1)
 			}

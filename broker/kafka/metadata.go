@@ -351,7 +351,7 @@ func findCoordinator(ca *call, req *kmsg.FindCoordinatorRequest) kmsg.Response {
 }
 
 // ensureCoordinatorTopic returns the internal topic of a coordinator type and creates it if necessary. Type 0 is
-// groups, 1 is transactions, and 2, which is not supported, is share groups.
+// groups, 1 is transactions, and 2, which only Kafka brokers need, is share partitions.
 func (ca *call) ensureCoordinatorTopic(kind int8) (topic string, code int16, reason *string) {
 	ctx, cancel := ca.timeoutContext(int32(maxTimeout.Milliseconds()))
 	defer cancel()

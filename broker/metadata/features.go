@@ -19,6 +19,7 @@ var Features = []Feature{
 	{Name: BackupVersion, Max: 1, Format: metapb.BackupFormat},
 	{Name: MirrorVersion, Max: 1, Format: metapb.MirrorFormat},
 	{Name: GroupVersion, Max: 1, Format: metapb.FeatureFormat},
+	{Name: ShareVersion, Max: 1, Format: metapb.ShareFormat},
 	{Name: TransactionVersion, Max: 2, Format: metapb.FeatureFormat},
 }
 
@@ -26,6 +27,7 @@ const (
 	BackupVersion      = "chronik.backup.version" // level 1 enables the archive, restore and undelete
 	MirrorVersion      = "chronik.mirror.version" // level 1 enables the mirror
 	GroupVersion       = "group.version"          // level 1 enables the consumer protocol (KIP-848)
+	ShareVersion       = "share.version"          // level 1 enables share groups (KIP-932)
 	TransactionVersion = "transaction.version"    // level 1 enables transactions; level 2 the requests of KIP-890
 )
 

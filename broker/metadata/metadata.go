@@ -64,6 +64,7 @@ func (im *Image) LiveBrokers() int {
 const (
 	OffsetsTopic     = "__consumer_offsets"  // committed offsets and group metadata
 	TransactionTopic = "__transaction_state" // the state of transactional IDs
+	ShareStateTopic  = "__share_group_state" // the state of share partitions
 )
 
 // IsCoordinatorTopic reports whether a topic holds the state of the group or the transaction coordinator.

@@ -62,6 +62,7 @@ func (m *Manager) Run() {
 	ticker := time.NewTicker(membershipInterval)
 	defer ticker.Stop()
 	offsets, transactions := topicGrowth{topic: metadata.OffsetsTopic}, topicGrowth{topic: metadata.TransactionTopic}
+	shares := topicGrowth{topic: metadata.ShareStateTopic}
 	seen, silent := map[uint64]bool{}, silentLearners{}
 	var throttlesChecked *metadata.Image
 	for {
@@ -78,6 +79,9 @@ func (m *Manager) Run() {
 		}
 		if factor := int(cfg.TransactionTopicReplicationFactor()); transactions.update(image, factor) {
 			due[metadata.TransactionTopic] = factor
+		}
+		if factor := int(cfg.ShareTopicReplicationFactor()); shares.update(image, factor) {
+			due[metadata.ShareStateTopic] = factor
 		}
 		m.disconnectRemovedMembers(seen, image, status.ConfState)
 		// A controlled shutdown changes the voters to hand over the leadership, and this loop would undo that.

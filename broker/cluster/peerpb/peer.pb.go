@@ -1723,6 +1723,120 @@ func (x *Backlog) GetExpiryMs() int64 {
 	return 0
 }
 
+// ShareRequest is a share.Request. The key and the state have the format of a snapshot in __share_group_state.
+type ShareRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Operation     int32                  `protobuf:"varint,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	State         []byte                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareRequest) Reset() {
+	*x = ShareRequest{}
+	mi := &file_peer_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareRequest) ProtoMessage() {}
+
+func (x *ShareRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareRequest.ProtoReflect.Descriptor instead.
+func (*ShareRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ShareRequest) GetOperation() int32 {
+	if x != nil {
+		return x.Operation
+	}
+	return 0
+}
+
+func (x *ShareRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ShareRequest) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+// ShareResponse is the result of a ShareRequest.
+type ShareResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          int32                  `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`  // a Kafka error code
+	State         []byte                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // the resulting state
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareResponse) Reset() {
+	*x = ShareResponse{}
+	mi := &file_peer_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareResponse) ProtoMessage() {}
+
+func (x *ShareResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareResponse.ProtoReflect.Descriptor instead.
+func (*ShareResponse) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ShareResponse) GetCode() int32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *ShareResponse) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
 // ArchiveMessage is a Request or a Response of package archiverpb.
 type ArchiveMessage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1733,7 +1847,7 @@ type ArchiveMessage struct {
 
 func (x *ArchiveMessage) Reset() {
 	*x = ArchiveMessage{}
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1859,7 @@ func (x *ArchiveMessage) String() string {
 func (*ArchiveMessage) ProtoMessage() {}
 
 func (x *ArchiveMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1872,7 @@ func (x *ArchiveMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveMessage.ProtoReflect.Descriptor instead.
 func (*ArchiveMessage) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{25}
+	return file_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ArchiveMessage) GetEncoded() []byte {
@@ -1778,7 +1892,7 @@ type MirrorMessage struct {
 
 func (x *MirrorMessage) Reset() {
 	*x = MirrorMessage{}
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +1904,7 @@ func (x *MirrorMessage) String() string {
 func (*MirrorMessage) ProtoMessage() {}
 
 func (x *MirrorMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +1917,7 @@ func (x *MirrorMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMessage.ProtoReflect.Descriptor instead.
 func (*MirrorMessage) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{26}
+	return file_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MirrorMessage) GetEncoded() []byte {
@@ -1956,7 +2070,14 @@ const file_peer_proto_rawDesc = "" +
 	"\r_first_unreadB\t\n" +
 	"\a_age_msB\f\n" +
 	"\n" +
-	"_expiry_ms\"*\n" +
+	"_expiry_ms\"T\n" +
+	"\fShareRequest\x12\x1c\n" +
+	"\toperation\x18\x01 \x01(\x05R\toperation\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\fR\x05state\"9\n" +
+	"\rShareResponse\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\fR\x05state\"*\n" +
 	"\x0eArchiveMessage\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\fR\aencoded\")\n" +
 	"\rMirrorMessage\x12\x18\n" +
@@ -1967,14 +2088,15 @@ const file_peer_proto_rawDesc = "" +
 	"\bSNAPSHOT\x10\x02\x12\f\n" +
 	"\bREPLICAS\x10\x032W\n" +
 	"\x04Peer\x12O\n" +
-	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\xd9\x04\n" +
+	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\xa1\x05\n" +
 	"\aMembers\x12L\n" +
 	"\aPropose\x12\x1f.chronik.peer.v1.ProposeRequest\x1a .chronik.peer.v1.ProposeResponse\x12C\n" +
 	"\x04Join\x12\x1c.chronik.peer.v1.JoinRequest\x1a\x1d.chronik.peer.v1.JoinResponse\x12C\n" +
 	"\x04Beat\x12\x1c.chronik.peer.v1.BeatRequest\x1a\x1d.chronik.peer.v1.BeatResponse\x12I\n" +
 	"\x06Enlist\x12\x1e.chronik.peer.v1.EnlistRequest\x1a\x1f.chronik.peer.v1.EnlistResponse\x12C\n" +
 	"\x04Mark\x12\x1c.chronik.peer.v1.MarkRequest\x1a\x1d.chronik.peer.v1.MarkResponse\x12O\n" +
-	"\bBacklogs\x12 .chronik.peer.v1.BacklogsRequest\x1a!.chronik.peer.v1.BacklogsResponse\x12K\n" +
+	"\bBacklogs\x12 .chronik.peer.v1.BacklogsRequest\x1a!.chronik.peer.v1.BacklogsResponse\x12F\n" +
+	"\x05Share\x12\x1d.chronik.peer.v1.ShareRequest\x1a\x1e.chronik.peer.v1.ShareResponse\x12K\n" +
 	"\aArchive\x12\x1f.chronik.peer.v1.ArchiveMessage\x1a\x1f.chronik.peer.v1.ArchiveMessage\x12H\n" +
 	"\x06Mirror\x12\x1e.chronik.peer.v1.MirrorMessage\x1a\x1e.chronik.peer.v1.MirrorMessageB+Z)chronik.dev/chronik/broker/cluster/peerpbb\x06proto3"
 
@@ -1991,7 +2113,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_peer_proto_goTypes = []any{
 	(Purpose)(0),             // 0: chronik.peer.v1.Purpose
 	(*IdentifyRequest)(nil),  // 1: chronik.peer.v1.IdentifyRequest
@@ -2019,8 +2141,10 @@ var file_peer_proto_goTypes = []any{
 	(*Position)(nil),         // 23: chronik.peer.v1.Position
 	(*BacklogsResponse)(nil), // 24: chronik.peer.v1.BacklogsResponse
 	(*Backlog)(nil),          // 25: chronik.peer.v1.Backlog
-	(*ArchiveMessage)(nil),   // 26: chronik.peer.v1.ArchiveMessage
-	(*MirrorMessage)(nil),    // 27: chronik.peer.v1.MirrorMessage
+	(*ShareRequest)(nil),     // 26: chronik.peer.v1.ShareRequest
+	(*ShareResponse)(nil),    // 27: chronik.peer.v1.ShareResponse
+	(*ArchiveMessage)(nil),   // 28: chronik.peer.v1.ArchiveMessage
+	(*MirrorMessage)(nil),    // 29: chronik.peer.v1.MirrorMessage
 }
 var file_peer_proto_depIdxs = []int32{
 	4,  // 0: chronik.peer.v1.Node.recovery:type_name -> chronik.peer.v1.Recovery
@@ -2041,19 +2165,21 @@ var file_peer_proto_depIdxs = []int32{
 	17, // 15: chronik.peer.v1.Members.Enlist:input_type -> chronik.peer.v1.EnlistRequest
 	19, // 16: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
 	22, // 17: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
-	26, // 18: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
-	27, // 19: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
-	2,  // 20: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
-	10, // 21: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
-	12, // 22: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
-	15, // 23: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
-	18, // 24: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
-	21, // 25: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
-	24, // 26: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
-	26, // 27: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
-	27, // 28: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
-	20, // [20:29] is the sub-list for method output_type
-	11, // [11:20] is the sub-list for method input_type
+	26, // 18: chronik.peer.v1.Members.Share:input_type -> chronik.peer.v1.ShareRequest
+	28, // 19: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
+	29, // 20: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
+	2,  // 21: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
+	10, // 22: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
+	12, // 23: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
+	15, // 24: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
+	18, // 25: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
+	21, // 26: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
+	24, // 27: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
+	27, // 28: chronik.peer.v1.Members.Share:output_type -> chronik.peer.v1.ShareResponse
+	28, // 29: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
+	29, // 30: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
+	21, // [21:31] is the sub-list for method output_type
+	11, // [11:21] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -2071,7 +2197,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

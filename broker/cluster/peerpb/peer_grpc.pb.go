@@ -140,6 +140,7 @@ const (
 	Members_Enlist_FullMethodName   = "/chronik.peer.v1.Members/Enlist"
 	Members_Mark_FullMethodName     = "/chronik.peer.v1.Members/Mark"
 	Members_Backlogs_FullMethodName = "/chronik.peer.v1.Members/Backlogs"
+	Members_Share_FullMethodName    = "/chronik.peer.v1.Members/Share"
 	Members_Archive_FullMethodName  = "/chronik.peer.v1.Members/Archive"
 	Members_Mirror_FullMethodName   = "/chronik.peer.v1.Members/Mirror"
 )
@@ -162,6 +163,8 @@ type MembersClient interface {
 	Mark(ctx context.Context, in *MarkRequest, opts ...grpc.CallOption) (*MarkResponse, error)
 	// Backlogs reports what follows committed offsets in partitions that the receiver leads. Older versions lack it.
 	Backlogs(ctx context.Context, in *BacklogsRequest, opts ...grpc.CallOption) (*BacklogsResponse, error)
+	// Share reads or changes the state of a share partition at its coordinator. Older versions lack it.
+	Share(ctx context.Context, in *ShareRequest, opts ...grpc.CallOption) (*ShareResponse, error)
 	// Archive is a call between the archive's writer and another node. Older versions lack it.
 	Archive(ctx context.Context, in *ArchiveMessage, opts ...grpc.CallOption) (*ArchiveMessage, error)
 	// Mirror asks a node about its part of the link to another cluster.
@@ -236,6 +239,16 @@ func (c *membersClient) Backlogs(ctx context.Context, in *BacklogsRequest, opts 
 	return out, nil
 }
 
+func (c *membersClient) Share(ctx context.Context, in *ShareRequest, opts ...grpc.CallOption) (*ShareResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShareResponse)
+	err := c.cc.Invoke(ctx, Members_Share_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *membersClient) Archive(ctx context.Context, in *ArchiveMessage, opts ...grpc.CallOption) (*ArchiveMessage, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ArchiveMessage)
@@ -274,6 +287,8 @@ type MembersServer interface {
 	Mark(context.Context, *MarkRequest) (*MarkResponse, error)
 	// Backlogs reports what follows committed offsets in partitions that the receiver leads. Older versions lack it.
 	Backlogs(context.Context, *BacklogsRequest) (*BacklogsResponse, error)
+	// Share reads or changes the state of a share partition at its coordinator. Older versions lack it.
+	Share(context.Context, *ShareRequest) (*ShareResponse, error)
 	// Archive is a call between the archive's writer and another node. Older versions lack it.
 	Archive(context.Context, *ArchiveMessage) (*ArchiveMessage, error)
 	// Mirror asks a node about its part of the link to another cluster.
@@ -305,6 +320,9 @@ func (UnimplementedMembersServer) Mark(context.Context, *MarkRequest) (*MarkResp
 }
 func (UnimplementedMembersServer) Backlogs(context.Context, *BacklogsRequest) (*BacklogsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Backlogs not implemented")
+}
+func (UnimplementedMembersServer) Share(context.Context, *ShareRequest) (*ShareResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Share not implemented")
 }
 func (UnimplementedMembersServer) Archive(context.Context, *ArchiveMessage) (*ArchiveMessage, error) {
 	return nil, status.Error(codes.Unimplemented, "method Archive not implemented")
@@ -441,6 +459,24 @@ func _Members_Backlogs_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Members_Share_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShareRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembersServer).Share(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Members_Share_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembersServer).Share(ctx, req.(*ShareRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Members_Archive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ArchiveMessage)
 	if err := dec(in); err != nil {
@@ -507,6 +543,10 @@ var Members_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Backlogs",
 			Handler:    _Members_Backlogs_Handler,
+		},
+		{
+			MethodName: "Share",
+			Handler:    _Members_Share_Handler,
 		},
 		{
 			MethodName: "Archive",

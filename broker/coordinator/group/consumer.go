@@ -18,6 +18,9 @@ type ConsumerGroup struct {
 	id       string
 	settings ConsumerSettings
 
+	isShare     bool // see share.go
+	shareTopics *ShareTopics
+
 	epoch   *ConsumerEpoch // nil before the first record, which means firstEpoch
 	target  *TargetEpoch
 	members map[string]*consumerMember
@@ -103,7 +106,12 @@ func (g *ConsumerGroup) SetSettings(s ConsumerSettings) { g.settings = s }
 
 // Apply applies one record to the group. v is nil for a tombstone.
 func (g *ConsumerGroup) Apply(k Key, v Value) {
+	if k.Kind.IsShare() {
+		k.Kind = consumerKinds[k.Kind]
+	}
 	switch k.Kind {
+	case ShareTopicsKey:
+		g.shareTopics, _ = v.(*ShareTopics)
 	case ConsumerEpochKey:
 		g.epoch, _ = v.(*ConsumerEpoch)
 	case TargetEpochKey:
@@ -161,7 +169,7 @@ func (g *ConsumerGroup) applyMember(k Key, v Value) {
 
 // forEachOwned calls fn for every partition that is assigned to the member or pending revocation.
 func (g *ConsumerGroup) forEachOwned(m *consumerMember, fn func(ident.TopicPartition)) {
-	if m.current != nil {
+	if m.current != nil && !g.isShare {
 		m.current.Assigned.forEach(fn)
 		m.current.Revoking.forEach(fn)
 	}
@@ -170,6 +178,8 @@ func (g *ConsumerGroup) forEachOwned(m *consumerMember, fn func(ident.TopicParti
 // currentValue returns the current value of a key, or nil.
 func (g *ConsumerGroup) currentValue(k Key) Value {
 	switch k.Kind {
+	case ShareTopicsKey:
+		return valueOrNil(g.shareTopics, g.shareTopics != nil)
 	case ConsumerEpochKey:
 		return valueOrNil(g.epoch, g.epoch != nil)
 	case TargetEpochKey:
@@ -241,7 +251,7 @@ func (g *ConsumerGroup) rollBackTo(mark int) {
 // classic is the group that replaces it when they are durable.
 func (g *ConsumerGroup) TakeRecords() (records []Record, classic *Group) {
 	records, g.unwritten = g.unwritten, nil
-	return records, g.downgraded
+	return g.toStored(records), g.downgraded
 }
 
 // FinishWrite reports whether the records from TakeRecords are durable. If not, their changes are rolled back and all
@@ -314,6 +324,8 @@ func (g *ConsumerGroup) State() string {
 	switch {
 	case g.Empty():
 		return "Empty"
+	case g.isShare:
+		return "Stable"
 	case g.Epoch() > g.targetEpoch():
 		return "Assigning"
 	}
@@ -353,8 +365,11 @@ func (g *ConsumerGroup) Tombstones() []Record {
 		remove(ConsumerRegexKey, "", regex)
 	}
 	remove(ConsumerTopicsKey, "", "")
+	if g.isShare {
+		remove(ShareTopicsKey, "", "")
+	}
 	remove(ConsumerEpochKey, "", "")
-	return all
+	return g.toStored(all)
 }
 
 // NextDeadline returns the earliest time at which Tick has work to do. ok is false if there is no deadline.

@@ -302,7 +302,7 @@ func (g *ConsumerGroup) fenceMembers(now int64, ids []string, cause Cause) {
 			g.putRecord(ConsumerRegexKey, regex, nil)
 		}
 	}
-	if g.canDowngrade() {
+	if !g.isShare && g.canDowngrade() {
 		g.downgrade(now)
 		return
 	}

@@ -28,7 +28,8 @@ func (k KeyKind) isConsumerProtocol() bool {
 
 // hasMemberID reports whether keys of this kind contain a member ID.
 func (k KeyKind) hasMemberID() bool {
-	return k == ConsumerMemberKey || k == TargetMemberKey || k == CurrentAssignmentKey
+	return k == ConsumerMemberKey || k == TargetMemberKey || k == CurrentAssignmentKey ||
+		k == ShareMemberKey || k == ShareTargetMemberKey || k == ShareAssignmentKey
 }
 
 // Value is the value of a record of the consumer protocol.

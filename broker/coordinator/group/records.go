@@ -48,8 +48,8 @@ type Member struct {
 	Subscription, Assignment             []byte
 }
 
-// ErrUnknownKey is returned for a key kind that belongs to neither protocol, such as those of share and streams groups.
-var ErrUnknownKey = errors.New("not a key of a classic or a consumer group")
+// ErrUnknownKey is returned for a key kind that chronik does not use, such as those of streams groups.
+var ErrUnknownKey = errors.New("not a key of a classic, consumer or share group")
 
 // ErrTooLong is returned for a string that does not fit into a record.
 var ErrTooLong = errors.New("string is longer than 32767 bytes")
@@ -76,7 +76,7 @@ func AppendKey(dst []byte, k Key) ([]byte, error) {
 func ParseKey(b []byte) (Key, error) {
 	r := reader{Reader: binread.New(b)}
 	kind := KeyKind(r.Int16())
-	if !r.Failed() && (kind < 0 || (kind > MetadataKey && !kind.isConsumerProtocol())) {
+	if !r.Failed() && (kind < 0 || (kind > MetadataKey && !kind.isConsumerProtocol() && !kind.IsShare())) {
 		return Key{}, fmt.Errorf("%w: kind %d", ErrUnknownKey, kind)
 	}
 	k := Key{Kind: max(kind, OffsetKey), Group: r.string()}

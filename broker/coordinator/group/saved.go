@@ -42,6 +42,7 @@ type Saved struct {
 	Time       int64
 	ExpireTime int64 // not used for TopicDeleted, whose offsets last as long as their topic
 	Offsets    []SavedOffset
+	Share      bool // the offsets are the start offsets of a share group
 }
 
 // SavedOffset is a committed offset and its partition.
@@ -67,10 +68,14 @@ func ParseSavedKey(b []byte) (k SavedKey, ok bool) {
 	return k, r.finish("key") == nil
 }
 
-// Append appends the encoded value, in version 0.
+// Append appends the encoded value. Version 1 has the same fields as version 0, and marks a share group.
 func (s *Saved) Append(dst []byte) []byte {
 	be := binary.BigEndian
-	dst = append(be.AppendUint16(dst, 0), byte(s.Reason))
+	version := uint16(0)
+	if s.Share {
+		version = 1
+	}
+	dst = append(be.AppendUint16(dst, version), byte(s.Reason))
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(s.Time)), uint64(s.ExpireTime))
 	dst = be.AppendUint32(dst, uint32(len(s.Offsets)))
 	for _, o := range s.Offsets {
@@ -84,8 +89,7 @@ func (s *Saved) Append(dst []byte) []byte {
 // ParseSaved decodes a value. It can return a *RecordError.
 func ParseSaved(b []byte) (Saved, error) {
 	r := reader{Reader: binread.New(b)}
-	r.version(0)
-	s := Saved{Reason: SaveReason(r.Int8()), Time: r.Int64(), ExpireTime: r.Int64()}
+	s := Saved{Share: r.version(1) == 1, Reason: SaveReason(r.Int8()), Time: r.Int64(), ExpireTime: r.Int64()}
 	for n := r.count(); n > 0 && !r.Failed(); n-- {
 		var o SavedOffset
 		o.Topic, o.TopicID, o.Index = r.string(), r.uuid(), r.Int32()

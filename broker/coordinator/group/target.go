@@ -71,7 +71,11 @@ func (g *ConsumerGroup) maybeComputeTarget(now int64) {
 			id: id, instance: m.metadata.InstanceID, topics: g.subscribedTopics(m.metadata), currentTarget: m.target,
 		})
 	}
-	for id, target := range assignors[g.Assignor()](members) {
+	assign := g.assignShares
+	if !g.isShare {
+		assign = assignors[g.Assignor()]
+	}
+	for id, target := range assign(members) {
 		// Only targets that have changed are written. A new member gets a record even if its target is empty.
 		if m := g.members[id]; m.target == nil || !m.target.equal(target) {
 			g.putRecord(TargetMemberKey, id, target)

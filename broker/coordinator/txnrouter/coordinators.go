@@ -15,16 +15,18 @@ import (
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/group"
+	"chronik.dev/chronik/broker/coordinator/share"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // internalWriteTimeout limits how long a write of a coordinator, or a transaction marker, waits for the ISR. It
 // corresponds to Kafka's offsets.commit.timeout.ms.
 const internalWriteTimeout = 5 * time.Second
 
-// Coordinators runs the group coordinator and the transaction coordinator on the partitions of the internal topics that
+// Coordinators runs the group, transaction and share coordinators on the partitions of the internal topics that
 // this node leads.
 type Coordinators struct {
 	*node.Env
@@ -37,6 +39,7 @@ type Coordinators struct {
 	// Start sets these fields, and they do not change afterwards.
 	groups       *coordinator.Coordinator
 	transactions *coordinator.TxnCoordinator
+	shares       *coordinator.ShareCoordinator
 }
 
 // NewCoordinators creates the part without coordinators, which Start adds.
@@ -53,9 +56,12 @@ func NewCoordinators(
 	}
 }
 
-// Start creates both coordinators. They have no partitions until UpdateLeadership loads them. admitGroup is
-// coordinator.Options.AdmitGroup.
-func (c *Coordinators) Start(txns *Router, admitGroup func(name string, hasMembers bool) bool) {
+// Start creates the coordinators. They have no partitions until UpdateLeadership loads them. admitGroup and callShares
+// are the fields of coordinator.Options.
+func (c *Coordinators) Start(
+	txns *Router, admitGroup func(name string, hasMembers bool) bool,
+	callShares func([]share.Request) ([]share.State, []group.Code),
+) {
 	meta := c.meta
 	c.groups = coordinator.New(coordinator.Options{
 		Store: c.newStore(metadata.OffsetsTopic), Config: meta.Config, Logger: c.Logger,
@@ -86,6 +92,7 @@ func (c *Coordinators) Start(txns *Router, admitGroup func(name string, hasMembe
 		},
 		TopicsVersion:  func() int64 { return int64(meta.Image().Index) },
 		TopicNames:     func() []string { return slices.Collect(maps.Keys(meta.Image().Topics)) },
+		CallShares:     callShares,
 		TopicHash:      c.topicHash,
 		GroupOverrides: func(groupID string) map[string]string { return meta.Image().GroupConfigs[groupID] },
 	})
@@ -94,12 +101,21 @@ func (c *Coordinators) Start(txns *Router, admitGroup func(name string, hasMembe
 		IsLeader: c.LeaderCheck(metadata.TransactionTopic), Now: c.clock.Now, MayExpire: c.clock.CheckTrusted,
 		NewProducerID: txns.NextProducerID, WriteMarkers: txns.RouteMarkers, IsOrdered: txns.hasOnlyReplica,
 	})
+	c.shares = coordinator.NewShareCoordinator(coordinator.ShareOptions{
+		Store: c.newStore(metadata.ShareStateTopic), Config: meta.Config, Logger: c.Logger,
+		IsLeader: c.LeaderCheck(metadata.ShareStateTopic), Now: c.clock.Now,
+		Exists: func(id ident.TopicPartition) bool {
+			t := meta.Image().TopicsByID[id.TopicID]
+			return t != nil && id.Partition >= 0 && int(id.Partition) < len(t.Partitions)
+		},
+	})
 }
 
-// Close closes both coordinators.
+// Close closes the coordinators.
 func (c *Coordinators) Close() {
 	c.transactions.Close()
 	c.groups.Close()
+	c.shares.Close()
 }
 
 // Groups returns the group coordinator, or nil before Start.
@@ -107,6 +123,9 @@ func (c *Coordinators) Groups() *coordinator.Coordinator { return c.groups }
 
 // Transactions returns the transaction coordinator, or nil before Start.
 func (c *Coordinators) Transactions() *coordinator.TxnCoordinator { return c.transactions }
+
+// Shares returns the share coordinator, or nil before Start.
+func (c *Coordinators) Shares() *coordinator.ShareCoordinator { return c.shares }
 
 // FollowTopics tells the group coordinator which topics were deleted, hidden, revealed or purged between two images.
 func (c *Coordinators) FollowTopics(previous, image *metadata.Image) {
@@ -126,6 +145,9 @@ func (c *Coordinators) FollowTopics(previous, image *metadata.Image) {
 	if len(deleted) > 0 {
 		c.groups.TopicsDeleted(deleted)
 	}
+	if len(deleted) > 0 || trashChanged {
+		c.shares.DropDeleted()
+	}
 	if trashChanged {
 		c.groups.TrashChanged(hidden)
 	}
@@ -141,7 +163,7 @@ type partitionLoader interface {
 // and unloads the others.
 func (c *Coordinators) UpdateLeadership(image *metadata.Image) {
 	for topic, loader := range map[string]partitionLoader{
-		metadata.OffsetsTopic: c.groups, metadata.TransactionTopic: c.transactions,
+		metadata.OffsetsTopic: c.groups, metadata.TransactionTopic: c.transactions, metadata.ShareStateTopic: c.shares,
 	} {
 		t := image.Topics[topic]
 		if t == nil || !t.Internal {

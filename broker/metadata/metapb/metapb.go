@@ -23,7 +23,7 @@ import (
 
 // Format is the newest metadata format that this release supports. A node reads all formats up to it, and writes none
 // newer than the cluster's current one (RaiseFormat).
-const Format = 6
+const Format = 7
 
 // ReplicaFormat adds replicated partitions. A cluster moves to it as soon as every broker supports it.
 const ReplicaFormat = 2
@@ -41,6 +41,10 @@ const BackupFormat = 5
 
 // MirrorFormat adds the link to another cluster. An older cluster moves to it when it finalizes chronik.mirror.version.
 const MirrorFormat = 6
+
+// ShareFormat adds no messages. It keeps nodes that cannot serve share groups out of a cluster that has finalized
+// share.version.
+const ShareFormat = 7
 
 // Limits of decoding.
 const (

@@ -1,0 +1,304 @@
+package sharing
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"chronik.dev/chronik/broker/cluster/serving"
+	"chronik.dev/chronik/broker/coordinator/share"
+	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/ident"
+)
+
+const (
+	// minReadBytes is the least that one read of a log asks for.
+	minReadBytes = 16 << 10
+	// maxRounds limits how often one pass reads a partition whose batches have no deliverable records.
+	maxRounds = 16
+)
+
+// Fetched is the result of a fetch for one partition.
+type Fetched struct {
+	ID       ident.TopicPartition
+	Err      error
+	Records  []byte
+	Acquired []share.Span
+
+	entry *sessionPartition
+	p     *sharePartition
+}
+
+// Fetch is a fetch of a session. The caller repeats Pass until that is done or the time is up, and then calls Finish.
+type Fetch struct {
+	share.Demand
+	MinBytes, MaxBytes int
+	// Lookup returns the log of a partition, if this node leads it and the client may read it.
+	Lookup func(ident.TopicPartition) (serving.LeaderLog, error)
+	// Wake receives a value when another pass may find records.
+	Wake chan struct{}
+
+	session       *Session
+	settings      share.Settings
+	readCommitted bool
+	results       []Fetched
+	bytes         int
+	cancels       []func()
+}
+
+// Begin starts a fetch. The first partition changes with the session's epoch, so that none is starved.
+func (s *Session) Begin(f *Fetch, epoch int32) {
+	cfg := s.m.Config(s.group)
+	f.session, f.Member, f.settings, f.readCommitted = s, s.member, settingsOf(cfg), cfg.ReadCommitted
+	f.Wake = make(chan struct{}, 1)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.results = make([]Fetched, len(s.partitions))
+	for i := range s.partitions {
+		entry := s.partitions[(i+int(epoch))%len(s.partitions)]
+		f.results[i] = Fetched{ID: entry.id, entry: entry}
+	}
+}
+
+// Pass tries once to acquire records in every partition. done means that the response should be sent now. loading means
+// that a share partition is not ready yet. With last, MinBytes no longer applies.
+func (f *Fetch) Pass(last bool) (done, loading bool) {
+	usable := 0
+	for i := range f.results {
+		if r := &f.results[i]; r.Err == nil {
+			f.attach(r)
+		}
+	}
+	mayAcquire := last || f.MinBytes <= 1 || f.hasMinBytes()
+	for i := range f.results {
+		r := &f.results[i]
+		if r.Err != nil {
+			continue
+		}
+		usable++
+		ready := r.p.isReady()
+		if loading = loading || !ready; ready && mayAcquire {
+			f.acquire(r)
+		}
+	}
+	// An error alone does not end the wait, because a client may repeat its request at once. The exception is a change
+	// of the leader, which the client can act on.
+	hasMoved := slices.ContainsFunc(f.results, func(r Fetched) bool { return r.Err != nil && r.p != nil })
+	return f.bytes > 0 || usable == 0 || hasMoved, loading
+}
+
+// attach finds the share partition of a result, or sets its error.
+func (f *Fetch) attach(r *Fetched) {
+	l, err := f.Lookup(r.ID)
+	if r.Err = err; err != nil {
+		return
+	}
+	if r.p != nil {
+		r.p.mu.Lock()
+		err = r.p.err
+		r.p.mu.Unlock()
+		if err == nil && r.p.log.Log == l.Log && r.p.log.Epoch == l.Epoch {
+			return
+		}
+		// One reload is invisible to the client. A second one would mean that this node is fenced.
+		if err != nil && (err != errReloading || len(f.cancels) >= 2*len(f.results)) {
+			r.Err = err
+			return
+		}
+	}
+	f.session.mu.Lock()
+	verify := !r.entry.verified
+	r.entry.verified = true
+	f.session.mu.Unlock()
+	r.p = f.session.m.open(share.Key{Group: f.session.group, TopicPartition: r.ID}, l, verify)
+	f.cancels = append(f.cancels, r.p.watch(f.Wake))
+	r.p.mu.Lock()
+	defer r.p.mu.Unlock()
+	if r.p.used = time.Now(); r.p.err != nil {
+		r.p.wakeLocked() // it was dropped before the watch began
+	}
+}
+
+func (p *sharePartition) isReady() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state != nil && p.checks == 0
+}
+
+// wanted returns the offsets to read, and the offset up to which the group may read. ok is false if there are none.
+func (f *Fetch) wanted(p *sharePartition) (offsets share.Range, limit int64, ok bool) {
+	if limit = p.log.HighWatermark(); f.readCommitted {
+		limit = min(limit, p.log.LastStable())
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state != nil {
+		offsets, ok = p.state.Wanted(f.MaxRecords, f.settings)
+	}
+	return offsets, limit, ok && offsets.First < limit
+}
+
+// hasMinBytes reports whether the partitions have MinBytes from their first available records on.
+func (f *Fetch) hasMinBytes() bool {
+	missing := f.MinBytes
+	for _, r := range f.results {
+		if r.Err != nil {
+			continue
+		}
+		for offsets, limit, ok := f.wanted(r.p); ok && missing > 0 && offsets.First < limit; {
+			data, err := r.p.log.Read(partition.ReadRequest{
+				Offset: offsets.First, UpTo: limit, MaxBytes: missing, AtLeastOne: true,
+			})
+			if err != nil {
+				return true // acquire handles the error
+			}
+			missing, ok = missing-len(data), len(data) > 0
+			_ = batch.Each(data, func(h batch.Header, _ []byte) error { offsets.First = h.LastOffset() + 1; return nil })
+		}
+	}
+	return missing <= 0
+}
+
+// acquire reads and acquires records of one partition.
+func (f *Fetch) acquire(r *Fetched) {
+	p := r.p
+	if _, _, ok := f.wanted(p); !ok {
+		return
+	}
+	p.reading.Lock()
+	defer p.reading.Unlock()
+	for range maxRounds {
+		offsets, limit, ok := f.wanted(p)
+		if !ok || f.MaxRecords <= 0 || f.bytes >= f.MaxBytes {
+			return
+		}
+		read, err := f.read(p, offsets, limit)
+		change := func(state *share.Partition) error {
+			r.Acquired = state.Acquire(p.m.now(), f.Demand, offsets.First, read.batches, f.settings)
+			return nil
+		}
+		switch {
+		case errors.Is(err, partition.ErrOffsetOutOfRange):
+			start := p.log.LogStart()
+			change = func(state *share.Partition) error { state.AdvanceStart(start); return nil }
+		case err != nil:
+			r.Err = err
+			return
+		case len(read.batches) == 0:
+			return
+		}
+		if _, err := p.step(f.settings, change); err != nil {
+			return // the next pass loads the share partition again
+		}
+		if len(r.Acquired) > 0 {
+			f.collect(r, read)
+			return
+		}
+	}
+	// The next pass continues, after the other fetches have had their turn.
+	select {
+	case f.Wake <- struct{}{}:
+	default:
+	}
+}
+
+// excerpt is a run of consecutive batches of a log.
+type excerpt struct {
+	batches []share.Batch
+	raw     [][]byte
+}
+
+// read reads the batches that contain a range of offsets, as far as they fit into the response. It sizes its reads by
+// the previous one, because a share fetch usually needs far less than its MaxBytes.
+func (f *Fetch) read(p *sharePartition, offsets share.Range, limit int64) (x excerpt, err error) {
+	rewrites, size, next := p.log.Rewrites(), 0, offsets.First
+	var producers []int64 // of each batch that has records of a transaction, otherwise -1
+	for full := false; !full && next <= offsets.Last && next < limit; {
+		room := f.MaxBytes - f.bytes - size
+		want := min(int64(room), max(minReadBytes, int64(p.bytesPerOffset)*(offsets.Last-next+1)))
+		data, err := p.log.Read(partition.ReadRequest{Offset: next, UpTo: limit, MaxBytes: int(want), AtLeastOne: true})
+		if err != nil && size == 0 {
+			return x, err
+		}
+		full = len(data) == 0
+		// Read returns only complete batches, so Each cannot fail.
+		_ = batch.Each(data, func(h batch.Header, raw []byte) error {
+			// The first batch of a response may exceed the limit, so that it does not block the group (KIP-74).
+			if full = full || (f.bytes+size > 0 && f.bytes+size+len(raw) > f.MaxBytes); full || next > offsets.Last {
+				return nil
+			}
+			b, producer := share.Batch{Range: share.Range{First: h.BaseOffset, Last: h.LastOffset()}}, int64(-1)
+			if b.Empty = h.Count == 0; h.IsTransactional() && !h.IsControl() {
+				producer = h.ProducerID
+			}
+			x.batches, x.raw, producers = append(x.batches, b), append(x.raw, raw), append(producers, producer)
+			size, next = size+len(raw), b.Last+1
+			return nil
+		})
+	}
+	if size == 0 {
+		return x, nil
+	}
+	p.bytesPerOffset = size/int(next-x.batches[0].First) + 1
+	if !f.readCommitted || slices.Max(producers) < 0 {
+		return x, nil
+	}
+	aborted, err := p.log.Aborted(offsets.First, next)
+	if err != nil || p.log.Rewrites() != rewrites {
+		// The list may not describe these batches. They are left to the next fetch.
+		return excerpt{}, err
+	}
+	for i, b := range x.batches {
+		x.batches[i].Aborted = slices.ContainsFunc(aborted, func(t segment.AbortedTxn) bool {
+			return t.ProducerID == producers[i] && t.FirstOffset <= b.Last && b.First <= t.LastOffset
+		})
+	}
+	return x, nil
+}
+
+// collect adds the batches that have acquired records to a result.
+func (f *Fetch) collect(r *Fetched, read excerpt) {
+	var needed [][]byte
+	spans := r.Acquired
+	for i, b := range read.batches {
+		for len(spans) > 0 && spans[0].Last < b.First {
+			spans = spans[1:]
+		}
+		if len(spans) > 0 && spans[0].First <= b.Last {
+			needed = append(needed, read.raw[i])
+		}
+	}
+	count := int64(0)
+	for _, span := range r.Acquired {
+		count += span.Len()
+	}
+	r.Records = slices.Concat(needed...)
+	f.bytes, f.MaxRecords = f.bytes+len(r.Records), f.MaxRecords-count
+	r.p.log.CountFetched(int(count), len(r.Records))
+}
+
+// Finish ends the fetch, and returns the partitions that the response must list.
+func (f *Fetch) Finish() []Fetched {
+	for _, cancel := range f.cancels {
+		cancel()
+	}
+	s := f.session
+	s.mu.Lock()
+	closed := s.closed
+	results := slices.DeleteFunc(f.results, func(r Fetched) bool {
+		known := r.entry.reported
+		r.entry.reported = r.Err == nil
+		return known && r.Err == nil && len(r.Acquired) == 0
+	})
+	s.mu.Unlock()
+	// The connection may have closed during the fetch, which then acquired records that no client will receive.
+	if closed {
+		s.Close()
+	}
+	return results
+}
+
+// Bytes returns the size of the records that the fetch has acquired.
+func (f *Fetch) Bytes() int { return f.bytes }
