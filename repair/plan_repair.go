@@ -344,7 +344,7 @@ func LogConfig(image *metadata.Image, topic string) logstate.Config {
 
 func defaultLogConfig(topic string) logstate.Config {
 	c := logstate.DefaultConfig()
-	c.Compact = metadata.IsCoordinatorTopic(topic)
+	c.Compact = metadata.IsCoordinatorTopic(topic) || topic == metadata.ShareStateTopic
 	return c
 }
 

@@ -303,6 +303,8 @@ func topicForPartition(d *Draft, image *metadata.Image, p *raftdump.PartitionOnD
 	switch p.Topic {
 	case metadata.OffsetsTopic:
 		t.Internal, t.Configs = true, config.New().OffsetsTopic()
+	case metadata.ShareStateTopic:
+		t.Internal, t.Configs = true, config.New().ShareTopic()
 	case metadata.TransactionTopic:
 		t.Internal, t.Configs = true, config.New().TransactionTopic()
 	}

@@ -34,7 +34,7 @@ func TestGroup(t *testing.T) {
 		"consumer.session.timeout.ms=60000":      "",
 		"consumer.assignment.interval.ms=0":      "",
 		"consumer.heartbeat.interval.ms=4000":    "must be between",
-		"share.session.timeout.ms=50000":         "not supported",
+		"streams.session.timeout.ms=50000":       "not supported",
 		"consumer.session.timeouts.ms=50000":     "did you mean",
 		"group.consumer.session.timeout.ms=5000": "",
 	} {

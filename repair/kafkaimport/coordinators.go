@@ -47,7 +47,8 @@ type offsetLoader struct {
 	uncommitted map[int64]map[offsetKey]group.Offset // of open transactions, by producer ID
 	groups      map[string]bool                      // those with a commit in the current partition
 	undecodable int
-	otherGroups bool // there are records of share groups or streams groups
+	shares      group.ShareGroups
+	otherGroups bool // there are records of streams groups
 }
 
 func (l *offsetLoader) applyBatch(h *batch.Header, raw []byte) error {
@@ -77,7 +78,7 @@ func (l *offsetLoader) Apply(h *batch.Header, r batch.Record) {
 	case err != nil:
 		l.undecodable++
 	}
-	if err != nil || parsed.Kind != group.OffsetKey {
+	if l.shares.Apply(parsed, r.Value); err != nil || parsed.Kind != group.OffsetKey {
 		return
 	}
 	key := offsetKey{parsed.Group, partitionName{parsed.Partition.Topic, parsed.Partition.Index}}
@@ -140,7 +141,7 @@ func (im *importer) noteLostCommits(plan *logPlan, l *offsetLoader) {
 func (im *importer) importOffsets(topic *metadata.Topic) error {
 	l := &offsetLoader{
 		offsets: map[offsetKey]group.Offset{}, uncommitted: map[int64]map[offsetKey]group.Offset{},
-		groups: map[string]bool{},
+		groups: map[string]bool{}, shares: group.ShareGroups{},
 	}
 	if err := im.readInternal(metadata.OffsetsTopic, l.applyBatch, func(plan *logPlan) {
 		im.noteLostCommits(plan, l)
@@ -150,7 +151,7 @@ func (im *importer) importOffsets(topic *metadata.Topic) error {
 		return err
 	}
 	if l.otherGroups {
-		im.note("share groups and the members of streams groups are not imported")
+		im.note("the members of streams groups are not imported")
 	}
 	if l.undecodable > 0 {
 		im.note("%s of %s cannot be decoded; the offsets of some groups may be missing or outdated",
@@ -190,7 +191,20 @@ func (im *importer) importOffsets(topic *metadata.Topic) error {
 		groups[key.group] = true
 		im.report.Offsets++
 	}
-	im.report.Groups = len(groups)
+	for _, r := range l.shares.Records() {
+		key, value, err := r.Encode()
+		if err != nil {
+			return err
+		}
+		index := coordinator.PartitionFor(r.Key.Group, int32(len(topic.Partitions)))
+		byPartition[index] = append(byPartition[index], batch.Record{Key: key, Value: value})
+	}
+	im.report.Groups = len(groups) + len(l.shares)
+	return im.writeInternal(topic, byPartition)
+}
+
+// writeInternal writes the logs of an internal topic.
+func (im *importer) writeInternal(topic *metadata.Topic, byPartition [][]batch.Record) error {
 	for index, records := range byPartition {
 		w, err := im.writeLog(topic, int32(index), 0, 0, func(w *logWriter) error { return appendRecords(w, records) })
 		if err != nil {

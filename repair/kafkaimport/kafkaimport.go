@@ -136,7 +136,7 @@ func Preview(o Options) (*replay.Preview, error) {
 	p.Lost = im.report.Lost
 	p.Notes = im.report.Notes
 	for _, plan := range im.plans {
-		if !metadata.IsCoordinatorTopic(plan.topic) {
+		if !isRebuilt(plan.topic) {
 			p.Partitions = append(p.Partitions, replay.PartitionPreview{
 				Topic: plan.topic, Partition: plan.index, Target: plan.topic, From: plan.start, To: plan.end,
 			})
@@ -291,11 +291,16 @@ func (im *importer) build() error {
 			return err
 		}
 	}
+	if states := im.topics[metadata.ShareStateTopic]; states != nil {
+		if err := im.importShareStates(states); err != nil {
+			return err
+		}
+	}
 	return im.finishDirectory()
 }
 
 func (im *importer) copyPartition(plan *logPlan) error {
-	if metadata.IsCoordinatorTopic(plan.topic) {
+	if isRebuilt(plan.topic) {
 		return nil
 	}
 	reader := &logReader{plan: plan, decisions: im.decisions, now: im.now}

@@ -44,6 +44,8 @@ func (im *importer) convertTopics(sources map[string]*sourceTopic) {
 			continue
 		case name == metadata.OffsetsTopic:
 			t.Internal, t.Configs = true, im.defaults.OffsetsTopic()
+		case name == metadata.ShareStateTopic:
+			t.Internal, t.Configs = true, im.defaults.ShareTopic()
 		case source.guessed:
 			t.Configs = map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}
 		default:

@@ -4,7 +4,6 @@ import "regexp"
 
 // Features that chronik lacks or implements differently.
 const (
-	noShareGroups     = "share groups are not supported"
 	autoCreatedAtOnce = "the test requests deleted topics with auto-creation: chronik returns them created, while " +
 		"Kafka first returns LEADER_NOT_AVAILABLE"
 	noLogDirs = "a node has one log directory, so a replica cannot move to another"
@@ -12,7 +11,6 @@ const (
 
 // knownDifferences are searched in order.
 var knownDifferences = []reason{
-	{"kgo", regexp.MustCompile(`Share`), noShareGroups},
 	{"kafka-go", regexp.MustCompile(`^TestConn/test_delete_topics`), autoCreatedAtOnce},
 	{
 		"kafka-go", regexp.MustCompile(`/consumer_group_rebalance$`),

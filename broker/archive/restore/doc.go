@@ -8,7 +8,8 @@
 //
 // The internal topics are rebuilt, not copied. __consumer_offsets gets the committed offsets and no members, so that
 // consumers must rejoin and fetch their offsets. __transaction_state stays empty: a producer that outlived the cluster
-// could otherwise commit a transaction whose later records are lost.
+// could otherwise commit a transaction whose later records are lost. __share_group_state gets the last state of each
+// share partition.
 //
 // The point of a standby is consistent for the standby, but not for its source, and has no decisions of the source's
 // transactions. Plan.Mirrored names the transactions that it splits. Restored topics belong to no link.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/coordinator/share"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -57,6 +58,9 @@ func (p *Plan) Fill(ctx context.Context, targets []Target, o FillOptions) error 
 		case !part.topic.Internal:
 			want[t.Source] = archive.Range{First: max(r.First, l.next), End: r.End}
 		case part.topic.Name == metadata.OffsetsTopic:
+			want[t.Source] = r
+		case part.topic.Name == metadata.ShareStateTopic:
+			l.shares = share.States{}
 			want[t.Source] = r
 		}
 	}
@@ -150,13 +154,17 @@ type fedLog struct {
 	Target
 	part   *Partition
 	worker int
-	next   int64  // the log end after everything that has been fed
-	groups Groups // for a partition of __consumer_offsets
+	next   int64        // the log end after everything that has been fed
+	groups Groups       // for a partition of __consumer_offsets
+	shares share.States // for a partition of __share_group_state, otherwise nil
 }
 
 // feedBlock appends a block of the archive.
 func (l *fedLog) feedBlock(b archive.Block) error {
 	defer l.options.Progress.Done.Add(int64(len(b.Batches)))
+	if l.shares != nil {
+		return applyShareStates(l.shares, b.Batches)
+	}
 	if l.part.topic.Internal {
 		return l.groups.Apply(b.Batches)
 	}
@@ -255,6 +263,9 @@ func (l *fedLog) finish(decisions *Decisions) error {
 func (l *fedLog) feedGroups(decisions *Decisions) error {
 	offsets := l.plan.restoredOffsets(&l.groups, decisions, l.Source)
 	batches, err := l.groups.Batches(offsets, l.plan.Source.LeaderEpoch, l.plan.Source.BeganMS)
+	if l.shares != nil {
+		batches, err = encodeLog(l.plan.shareRecords(l.shares), l.plan.Source.LeaderEpoch, l.plan.Source.BeganMS)
+	}
 	for i := 0; i < len(batches) && err == nil; i++ {
 		var h batch.Header
 		if h, err = batch.Parse(batches[i]); err == nil && h.BaseOffset >= l.next {

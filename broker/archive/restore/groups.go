@@ -19,12 +19,14 @@ type Groups struct {
 	committed map[group.Key]group.Offset
 	pending   map[int64]map[group.Key]group.Offset // by producer: the offsets of its open transaction
 	protocols map[string]string                    // by group: its protocol type, if it has had members
+	shares    group.ShareGroups
 }
 
 // Apply reads the next batches. Like the coordinator, it skips records that it cannot parse.
 func (g *Groups) Apply(batches []byte) error {
 	if g.committed == nil {
 		g.committed, g.protocols = map[group.Key]group.Offset{}, map[string]string{}
+		g.shares = group.ShareGroups{}
 		g.pending = map[int64]map[group.Key]group.Offset{}
 	}
 	return batch.Each(batches, func(h batch.Header, raw []byte) error {
@@ -37,6 +39,7 @@ func (g *Groups) Apply(batches []byte) error {
 		return batch.Records(raw, maxDecompressedBytes, func(r batch.Record) error {
 			if key, err := group.ParseKey(r.Key); err == nil {
 				g.applyRecord(&h, key, r)
+				g.shares.Apply(key, r.Value)
 			}
 			return nil
 		})
@@ -108,9 +111,9 @@ func (g *Groups) Offsets(committing []int64) (offsets []GroupOffset) {
 const groupBatchBytes = 256 << 10
 
 // Batches encodes a new log of __consumer_offsets, from offset 0, that has the given offsets. They must be ordered by
-// group. The groups have been empty since nowMs.
+// group. It also has the share groups. All groups have been empty since nowMs.
 func (g *Groups) Batches(offsets []GroupOffset, leaderEpoch int32, nowMs int64) (batches [][]byte, err error) {
-	builder, base := batch.NewBuilder(batch.None), int64(0)
+	var records []batch.Record
 	for i, o := range offsets {
 		if protocol := g.protocols[o.Group]; protocol != "" && (i == 0 || offsets[i-1].Group != o.Group) {
 			key, err := group.AppendKey(nil, group.Key{Kind: group.MetadataKey, Group: o.Group})
@@ -121,23 +124,22 @@ func (g *Groups) Batches(offsets []GroupOffset, leaderEpoch int32, nowMs int64) 
 			if err != nil {
 				return nil, err
 			}
-			builder.Append(nowMs, key, value, nil)
+			records = append(records, batch.Record{Key: key, Value: value})
 		}
 		key, err := group.AppendKey(nil, group.Key{Kind: group.OffsetKey, Group: o.Group, Partition: o.Partition})
 		if err != nil {
 			return nil, err
 		}
-		builder.Append(nowMs, key, group.AppendOffset(nil, o.Offset), nil)
-		if builder.Size() >= groupBatchBytes || i == len(offsets)-1 {
-			raw, err := builder.Bytes(base, leaderEpoch, -1, -1, batch.NoSequence)
-			if err != nil {
-				return nil, err
-			}
-			batches, base = append(batches, raw), base+int64(builder.Len())
-			builder = batch.NewBuilder(batch.None)
-		}
+		records = append(records, batch.Record{Key: key, Value: group.AppendOffset(nil, o.Offset)})
 	}
-	return batches, nil
+	for _, r := range g.shares.Records() {
+		key, value, err := r.Encode()
+		if err != nil {
+			return nil, err
+		}
+		records = append(records, batch.Record{Key: key, Value: value})
+	}
+	return encodeLog(records, leaderEpoch, nowMs)
 }
 
 // GroupOffsets returns the offsets that groups had committed at the point, in the topics of the plan. None is past the
