@@ -109,7 +109,11 @@ func (p *peer) setShareStart(group, topic string, start int64) {
 func fillShareTopic(p *peer, name string) [16]byte {
 	id := roundTrip[*kmsg.CreateTopicsResponse](p, &kmsg.CreateTopicsRequest{
 		Version: 7, TimeoutMillis: 30_000,
-		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}},
+		Topics: []kmsg.CreateTopicsRequestTopic{{
+			Topic: name, NumPartitions: 1, ReplicationFactor: 1,
+			// The timestamps of the records are old.
+			Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new("-1")}},
+		}},
 	}).Topics[0].TopicID
 	p.setShareStart(name, name, 0)
 	random := rand.New(rand.NewPCG(1, 1))
@@ -140,6 +144,9 @@ func shareSequence(p *peer, topic string, id [16]byte, seed int) (lines []string
 					r.MaxWaitMillis = 30_000 // the share partition must load
 				}
 			}))
+			if step == 0 && len(spans) == 0 {
+				p.t.Errorf("seed %d: the first fetch acquired nothing (code %d)", seed, code)
+			}
 			held[i], line = append(held[i], spans...), fmt.Sprint("fetch ", records, size, mode, ": ", code)
 			for _, s := range spans {
 				line += fmt.Sprintf(" %d-%d/%d", s.First, s.Last, s.Count)
