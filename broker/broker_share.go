@@ -65,7 +65,8 @@ func (b *Broker) DescribeShareOffsets(
 				id := ident.TopicPartition{TopicID: topic.ID, Partition: index}
 				key := share.Key{Group: asked.GroupID, TopicPartition: id}
 				requests = append(requests, share.Request{Operation: share.Describe, Key: key})
-				positions, entries = append(positions, lag.Position{Topic: t.Topic, Partition: index}), append(entries, p)
+				positions = append(positions, lag.Position{Topic: t.Topic, Partition: index})
+				entries = append(entries, p)
 			}
 		}
 		result.Topics = append(result.Topics, out)

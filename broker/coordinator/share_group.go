@@ -109,7 +109,9 @@ func (c *Coordinator) ShareGroupHeartbeat(
 			resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
 			for _, t := range r.Assignment {
 				resp.Assignment.TopicPartitions = append(resp.Assignment.TopicPartitions,
-					kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: t.Topic, Partitions: t.Partitions})
+					kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{
+						TopicID: t.Topic, Partitions: t.Partitions,
+					})
 			}
 		}
 		s.replyWhenDurable(e, func(code group.Code) {

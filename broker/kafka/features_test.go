@@ -82,15 +82,15 @@ func TestUpgradeToReleaseVersion(t *testing.T) {
 	if code := update(3, map[string]int16{metadata.GroupVersion: 0, metadata.BackupVersion: 0}); code != 0 {
 		t.Fatalf("the downgrade: code %d", code)
 	}
-	if code := update(1, map[string]int16{"metadata.version": 30, "share.version": 1}); code == 0 {
-		t.Error("share groups were enabled")
+	if code := update(1, map[string]int16{"metadata.version": 30, "streams.version": 1}); code == 0 {
+		t.Error("streams groups were enabled")
 	}
 	code := update(1, map[string]int16{
 		"metadata.version": 30, "group.version": 1, "transaction.version": 2,
 		"kraft.version": 1, "eligible.leader.replicas.version": 1, "share.version": 1, "streams.version": 1,
 	})
-	if code != 0 || finalized(p, "share.version") != 0 {
-		t.Errorf("code %d, and share.version is at level %d", code, finalized(p, "share.version"))
+	if code != 0 || finalized(p, "streams.version") != 0 {
+		t.Errorf("code %d, and streams.version is at level %d", code, finalized(p, "streams.version"))
 	}
 	for _, f := range metadata.Features {
 		if got := finalized(p, f.Name); got != f.Max {

@@ -41,7 +41,9 @@ func (m *shareMember) fetch(records int32, edit func(*kmsg.ShareFetchRequest)) *
 	req := &kmsg.ShareFetchRequest{
 		Version: 2, GroupID: &m.group, MemberID: &m.id, ShareSessionEpoch: m.epoch, MaxWaitMillis: 10, MinBytes: 1,
 		MaxBytes: 1 << 20, MaxRecords: records, BatchSize: records,
-		Topics: []kmsg.ShareFetchRequestTopic{{TopicID: m.topic, Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}}},
+		Topics: []kmsg.ShareFetchRequestTopic{
+			{TopicID: m.topic, Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}},
+		},
 	}
 	if edit != nil {
 		edit(req)

@@ -216,10 +216,12 @@ func (c *shareCall) acquire() []sharing.Fetched {
 	c.session.Begin(f, c.epoch)
 	loadDeadline := time.Now().Add(shareLoadWait)
 	for {
-		// Memory is reserved only during a pass. Without it, a small read from the fallback budget keeps the group going.
+		// Memory is reserved only during a pass. Without it, a small read from the fallback budget keeps the group
+		// going.
 		memory, want := &s.fetchMemory, max(held.maxBytes, 1)
 		if !memory.tryAcquire(int64(want)) {
-			if memory, want = &s.fallbackFetchMemory, min(want, fallbackReadSize); !held.awaitMemory(memory, int64(want)) {
+			memory, want = &s.fallbackFetchMemory, min(want, fallbackReadSize)
+			if !held.awaitMemory(memory, int64(want)) {
 				break
 			}
 		}
@@ -270,7 +272,8 @@ func (c *shareCall) fillResponse(resp kmsg.Response, fetched []sharing.Fetched) 
 	topics, partitions := map[[16]byte]int{}, map[ident.TopicPartition]int{}
 	entry := func(id ident.TopicPartition, err error) *kmsg.ShareFetchResponseTopicPartition {
 		if _, listed := topics[id.TopicID]; !listed {
-			topics[id.TopicID], r.Topics = len(r.Topics), append(r.Topics, kmsg.ShareFetchResponseTopic{TopicID: id.TopicID})
+			topics[id.TopicID] = len(r.Topics)
+			r.Topics = append(r.Topics, kmsg.ShareFetchResponseTopic{TopicID: id.TopicID})
 		}
 		t := &r.Topics[topics[id.TopicID]]
 		if _, listed := partitions[id]; !listed {

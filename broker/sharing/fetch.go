@@ -155,7 +155,10 @@ func (f *Fetch) hasMinBytes() bool {
 				return true // acquire handles the error
 			}
 			missing, ok = missing-len(data), len(data) > 0
-			_ = batch.Each(data, func(h batch.Header, _ []byte) error { offsets.First = h.LastOffset() + 1; return nil })
+			_ = batch.Each(data, func(h batch.Header, _ []byte) error {
+				offsets.First = h.LastOffset() + 1
+				return nil
+			})
 		}
 	}
 	return missing <= 0

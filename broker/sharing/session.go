@@ -83,7 +83,8 @@ func (m *Manager) Continue(group, member string, epoch int32) (*Session, error) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if epoch != s.epoch {
-		return nil, node.Errorf(kerr.InvalidShareSessionEpoch, "the share session is at epoch %d, not %d", s.epoch, epoch)
+		return nil, node.Errorf(kerr.InvalidShareSessionEpoch, "the share session is at epoch %d, not %d",
+			s.epoch, epoch)
 	}
 	s.epoch = s.epoch%math.MaxInt32 + 1
 	return s, nil

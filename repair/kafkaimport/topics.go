@@ -14,9 +14,6 @@ import (
 	"chronik.dev/chronik/walinspect/kraft"
 )
 
-// shareStateTopic holds the state of Kafka's share groups, which chronik does not have.
-const shareStateTopic = "__share_group_state"
-
 // matchReplicas removes the replicas that belong to deleted topics, and returns the topics by name. If the metadata is
 // missing or incomplete, the directories supply the topics and partitions that it lacks.
 func (im *importer) matchReplicas() (map[string]*sourceTopic, error) {
@@ -61,7 +58,6 @@ func (im *importer) matchReplicas() (map[string]*sourceTopic, error) {
 			return true
 		})
 	}
-	delete(topics, shareStateTopic)
 	im.checkSetAside(topics)
 	for name, t := range topics {
 		if len(t.Partitions) == 0 {
