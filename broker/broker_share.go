@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -38,15 +39,12 @@ func (b *Broker) DescribeShareOffsets(
 ) kmsg.DescribeShareGroupOffsetsResponseGroup {
 	result := kmsg.DescribeShareGroupOffsetsResponseGroup{GroupID: asked.GroupID}
 	if asked.Topics == nil {
-		listed := make(chan group.Code, 1)
-		b.Groups().SharePartitions(asked.GroupID, func(topics []kmsg.AssignmentTopicPartition, code group.Code) {
-			for _, t := range topics {
-				asked.Topics = append(asked.Topics,
-					kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions})
-			}
-			listed <- code
-		})
-		result.ErrorCode = int16(<-listed)
+		topics, code := b.shareTopics(asked.GroupID)
+		for _, t := range topics {
+			asked.Topics = append(asked.Topics,
+				kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions})
+		}
+		result.ErrorCode = int16(code)
 	}
 	var requests []share.Request
 	var positions []lag.Position
@@ -88,4 +86,54 @@ func (b *Broker) DescribeShareOffsets(
 		}
 	}
 	return result
+}
+
+// shareTopics returns the partitions for which a share group of this node has a state.
+func (b *Broker) shareTopics(name string) (topics []kmsg.AssignmentTopicPartition, _ group.Code) {
+	listed := make(chan group.Code, 1)
+	b.Groups().SharePartitions(name, func(all []kmsg.AssignmentTopicPartition, code group.Code) {
+		topics = all
+		listed <- code
+	})
+	code := <-listed
+	return topics, code
+}
+
+// SharePosition is the stored state of a share partition. State is nil if its coordinator has not responded.
+type SharePosition struct {
+	Topic     string
+	Partition int32
+	State     *share.State
+}
+
+// SharePositions returns the states of share groups of this node, by group. It omits the partitions that have no start
+// offset yet.
+func (b *Broker) SharePositions(ctx context.Context, names []string) (map[string][]SharePosition, error) {
+	var requests []share.Request
+	var topicNames []string
+	for _, name := range names {
+		topics, code := b.shareTopics(name)
+		if code != group.None {
+			return nil, fmt.Errorf("share group %.100q: %w", name, kerr.ErrorForCode(int16(code)))
+		}
+		for _, t := range topics {
+			for _, index := range t.Partitions {
+				key := share.Key{Group: name, TopicPartition: ident.TopicPartition{TopicID: t.TopicID, Partition: index}}
+				requests = append(requests, share.Request{Operation: share.Describe, Key: key})
+				topicNames = append(topicNames, t.Topic)
+			}
+		}
+	}
+	states, codes := b.shares.CallAllWithin(ctx, requests)
+	all := map[string][]SharePosition{}
+	for i, r := range requests {
+		p := SharePosition{Topic: topicNames[i], Partition: r.Key.Partition}
+		if codes[i] == group.None {
+			p.State = &states[i]
+		}
+		if p.State == nil || p.State.Start != share.Unset {
+			all[r.Key.Group] = append(all[r.Key.Group], p)
+		}
+	}
+	return all, nil
 }

@@ -134,7 +134,7 @@ func (m *Model) groupActions() (all []action) {
 		}
 		return nil
 	}
-	if p := m.selectedOffset(); p != nil {
+	if p := m.selectedOffset(); p != nil && !m.showsShareRanges() {
 		if p.FirstUnread != nil && *p.FirstUnread >= 0 && canSkip(p) {
 			all = append(all, skipRecord(m.group, p.Topic, p.Partition, *p.FirstUnread))
 		}

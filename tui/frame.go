@@ -94,6 +94,9 @@ func (m *Model) drawBody(w, h int) []line {
 		}
 		return topicsScreen{m.view, m.topics, m.partitions, m.topic}.Render(w, h)
 	case groupsID:
+		if m.showsShareRanges() {
+			return m.drawShareRanges(w, h)
+		}
 		return groupsScreen{m.view, m.groups, m.offsets, m.group}.Render(w, h)
 	case raftID:
 		return raftScreen{m.view}.Render(w, h)
@@ -288,6 +291,8 @@ func (m *Model) hints() (all []string) {
 		all = []string{"enter records", "r all records", "i settings", "esc back"}
 	case m.screen == topicsID:
 		all = []string{"enter open", "r records", "i settings"}
+	case m.hasShareGroup() && !m.showsShareRanges():
+		all = []string{"enter records", "r in flight", "esc back"}
 	case m.screen == groupsID && m.group != "":
 		all = []string{"enter records", "esc back"}
 	case m.screen == transactionsID && l.total > 0:

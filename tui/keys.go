@@ -77,6 +77,9 @@ func (m *Model) handleKey(k tea.KeyMsg) tea.Cmd {
 	case "C":
 		return m.listContexts()
 	case "r", "i":
+		if key == "r" && m.hasShareGroup() {
+			m.shareRanges = newShareList()
+		}
 		return m.inspectTopic(key)
 	case "esc", "backspace":
 		return m.goBack()
@@ -215,6 +218,7 @@ func (m *Model) openGroup(name string) {
 	m.screen = groupsID
 	m.group = name
 	m.offsets = newOffsetList()
+	m.shareRanges = nil
 }
 
 // inspectTopic shows the records (r) or the settings (i) of the topic that is open or under the cursor.
@@ -258,6 +262,9 @@ func (m *Model) currentList() *list {
 		}
 		return m.topics
 	case groupsID:
+		if m.showsShareRanges() {
+			return m.shareRanges
+		}
 		if m.group != "" {
 			return m.offsets
 		}
@@ -290,6 +297,8 @@ func (m *Model) openRow() tea.Cmd {
 		if p := m.selectedPartition(); p != nil {
 			return m.openBrowser(&browser{topic: m.topic, partitions: []int32{p.Partition}}, -1)
 		}
+	case m.showsShareRanges():
+		return m.openShareRange()
 	case m.screen == groupsID && m.group == "":
 		if g := pageRow(last.Groups, m.groups); g != nil {
 			m.openGroup(g.Name)
@@ -324,6 +333,8 @@ func (m *Model) goBack() tea.Cmd {
 	switch {
 	case m.screen == topicsID && m.settings != nil:
 		m.settings = nil
+	case m.showsShareRanges():
+		m.shareRanges = nil
 	case m.origin != nil:
 		m.screen = *m.origin
 		m.origin = nil

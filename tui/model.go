@@ -84,7 +84,9 @@ type Model struct {
 	flash   string // message shown in the footer until the next key
 
 	apis, topics, partitions, groups, offsets, incidents, events, clients *list
-	problemList, transactions, trash                                      *list
+
+	shareRanges                      *list // nil unless the records of the open share group are listed
+	problemList, transactions, trash *list
 
 	settings *list // nil unless those of the open topic are shown
 

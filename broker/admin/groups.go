@@ -13,7 +13,7 @@ import (
 type Group struct {
 	Name         string           `json:"group"`
 	State        string           `json:"state"`
-	GroupType    string           `json:"type,omitempty"` // group protocol: classic, or consumer (KIP-848)
+	GroupType    string           `json:"type,omitempty"` // group protocol: classic, consumer (KIP-848) or share
 	ProtocolType string           `json:"protocol_type,omitempty"`
 	Protocol     string           `json:"protocol,omitempty"` // the assignor
 	Members      []GroupMember    `json:"members"`
@@ -108,7 +108,7 @@ func sumLag(partitions []GroupPartition) lagSum {
 type GroupRow struct {
 	Name       string `json:"group"`
 	State      string `json:"state"`
-	GroupType  string `json:"type,omitempty"` // group protocol: classic, or consumer (KIP-848)
+	GroupType  string `json:"type,omitempty"` // group protocol: classic, consumer (KIP-848) or share
 	Members    int    `json:"members"`
 	Partitions int    `json:"partitions"`
 	Lag        int64  `json:"lag"` // records; only a lower bound if Unknown is not 0

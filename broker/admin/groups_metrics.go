@@ -10,7 +10,8 @@ import (
 var (
 	descGroupCount = desc("consumer_groups", "Consumer groups that this node coordinates, by state.", "state")
 	descGroupKinds = desc("consumer_group_protocols",
-		"Consumer groups that this node coordinates, by group protocol: classic, or consumer (KIP-848).", "protocol")
+		"Consumer groups that this node coordinates, by group protocol: classic, consumer (KIP-848) or share.",
+		"protocol")
 	descGroupLag = desc("consumer_group_lag_records", "Lag of a consumer group in a topic, for at most 2000 pairs. "+
 		"The group's coordinator reports it. Absent while the lag of a partition is unknown.", "group", "topic")
 	descGroupLagSeconds = desc("consumer_group_lag_seconds", "Age of the oldest record of a topic that a consumer "+

@@ -175,6 +175,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for class, count := range s.Incidents {
 		m.counter(descIncidents, uint64(count), class)
 	}
+	m.addShares(s.Shares)
 	m.addTraffic(&s)
 	m.addEventCounts(&s.Events)
 	m.addWAL(&s)

@@ -48,6 +48,7 @@ type Snapshot struct {
 	TrashBytes int64 `json:"trash_bytes"` // of this node's replicas of deleted topics
 
 	Transactions Transactions `json:"transactions"` // those that this node coordinates
+	Shares       Shares       `json:"shares,omitzero"`
 
 	Raft       Raft     `json:"raft"`
 	Cluster    *Cluster `json:"cluster,omitempty"`     // nil on a single node

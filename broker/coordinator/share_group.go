@@ -83,7 +83,7 @@ func (c *Coordinator) ShareGroupHeartbeat(
 		MemberID: req.MemberID, Epoch: req.MemberEpoch, RackID: req.RackID, Topics: req.SubscribedTopicNames,
 		ClientID: client.ID[:min(len(client.ID), maxMemberPrefix)], ClientHost: client.Host,
 	}
-	c.runOnGroup(req.GroupID, func(s *groupShard) {
+	c.runOnAdmittedGroup(req.GroupID, func(s *groupShard) {
 		if s.get(req.GroupID) == nil && req.MemberEpoch > 0 {
 			reject(c.unknownGroupCode(), "Share group "+req.GroupID+" not found.")
 			return

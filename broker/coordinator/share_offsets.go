@@ -54,31 +54,37 @@ func (s *groupShard) saveShareOffsets(
 func (s *groupShard) resetShares(
 	e *groupEntry, partitions []ident.TopicPartition, starts []int64, reason group.SaveReason, done func([]group.Code),
 ) {
-	failAll := func(code group.Code) { done(slices.Repeat([]group.Code{code}, len(partitions))) }
 	if e.upgrading {
 		e.consumer.MarkInitialized(nil)
 	}
 	s.saveShareOffsets(e, e.consumer.ShareTopics().Initialized.Partitions(), reason, func(code group.Code) {
 		if code != group.None {
-			failAll(code)
+			done(slices.Repeat([]group.Code{code}, len(partitions)))
 			return
 		}
-		requests := shareRequests(e, share.Initialize, partitions)
-		for i := range requests {
-			requests[i].State.Start = starts[i]
+		s.replaceShares(e, partitions, starts, done)
+	})
+}
+
+// replaceShares is resetShares without saving the old start offsets.
+func (s *groupShard) replaceShares(
+	e *groupEntry, partitions []ident.TopicPartition, starts []int64, done func([]group.Code),
+) {
+	requests := shareRequests(e, share.Initialize, partitions)
+	for i := range requests {
+		requests[i].State.Start = starts[i]
+	}
+	s.callShares(e, requests, func(states []share.State, codes []group.Code) {
+		if states == nil {
+			done(codes[:len(partitions)])
+			return
 		}
-		s.callShares(e, requests, func(states []share.State, codes []group.Code) {
-			if states == nil {
-				failAll(codes[0])
-				return
+		e.consumer.MarkInitialized(succeeded(requests, codes))
+		s.replyWhenDurable(e, func(code group.Code) {
+			for i := range codes {
+				codes[i] = cmp.Or(codes[i], code)
 			}
-			e.consumer.MarkInitialized(succeeded(requests, codes))
-			s.replyWhenDurable(e, func(code group.Code) {
-				for i := range codes {
-					codes[i] = cmp.Or(codes[i], code)
-				}
-				done(codes)
-			})
+			done(codes)
 		})
 	})
 }
@@ -214,4 +220,51 @@ func (s *groupShard) restoreShareOffsets(name string, offsets []group.SavedOffse
 		partitions[i], starts[i] = ident.TopicPartition{TopicID: o.TopicID, Partition: o.Index}, o.Offset.Offset
 	}
 	s.resetShares(e, partitions, starts, group.Undeleted, func(codes []group.Code) { done(cmp.Or(codes...)) })
+}
+
+// CopyStartOffsets is CopyOffsets for a share group.
+func (c *Coordinator) CopyStartOffsets(
+	name string, offsets []group.SavedOffset, hasMoved func() bool, done func(group.Code),
+) {
+	c.runOnGroup(name, func(s *groupShard) {
+		if hasMoved() || s.get(name).hasMembers() {
+			done(group.None)
+			return
+		}
+		e, err := s.shareGroup(name, true)
+		if err != nil {
+			done(err.Code)
+			return
+		}
+		if e.upgrading {
+			e.consumer.MarkInitialized(nil)
+		}
+		var all []ident.TopicPartition
+		for _, o := range offsets {
+			all = append(all, ident.TopicPartition{TopicID: o.TopicID, Partition: o.Index})
+		}
+		// The group's other requests wait during both calls, so no member can join between them.
+		s.callShares(e, shareRequests(e, share.Describe, all), func(states []share.State, codes []group.Code) {
+			if code := cmp.Or(codes...); code != group.None {
+				done(code)
+				return
+			}
+			known := map[ident.TopicPartition]bool{}
+			for _, p := range e.consumer.ShareTopics().Initialized.Partitions() {
+				known[p] = true
+			}
+			var changed []ident.TopicPartition
+			var starts []int64
+			for i, o := range offsets {
+				if states[i].Start != o.Offset.Offset || !known[all[i]] {
+					changed, starts = append(changed, all[i]), append(starts, o.Offset.Offset)
+				}
+			}
+			if len(changed) == 0 {
+				done(group.None)
+				return
+			}
+			s.replaceShares(e, changed, starts, func(codes []group.Code) { done(cmp.Or(codes...)) })
+		})
+	}, done)
 }

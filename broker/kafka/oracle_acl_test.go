@@ -60,6 +60,13 @@ func TestLikeKafkaWithACLs(t *testing.T) {
 	n := startNode(t, Options{}, append([]string{
 		"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0",
 	}, secured...)...)
+	// The transcript is that of a Kafka without share groups.
+	disable := &kmsg.UpdateFeaturesRequest{Version: 2, TimeoutMillis: 30_000}
+	disable.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "share.version", UpgradeType: 3}}
+	admin := (&aclTranscript{t: t, addr: n.addr}).connectAs("admin")
+	if code := roundTrip[*kmsg.UpdateFeaturesResponse](admin, disable).ErrorCode; code != 0 {
+		t.Fatalf("disable share groups: %s", kerrName(code))
+	}
 	want, got := map[string]string{}, map[string]string{}
 	read := func(lines []string, into map[string]string) {
 		for _, line := range lines {
@@ -87,6 +94,13 @@ func TestLikeKafkaWithACLs(t *testing.T) {
 
 // aclDifferences lists chronik's results where they deliberately differ from Kafka's.
 var aclDifferences = map[string]string{
+	// chronik checks the permissions before the feature level.
+	"nobody ShareGroupHeartbeat 1-1":       "ErrorCode=GROUP_AUTHORIZATION_FAILED",
+	"nobody ShareGroupDescribe 1-1":        "Groups.ErrorCode=GROUP_AUTHORIZATION_FAILED",
+	"nobody DescribeShareGroupOffsets 0-1": "Groups.ErrorCode=GROUP_AUTHORIZATION_FAILED",
+	"nobody AlterShareGroupOffsets 0-0":    "ErrorCode=GROUP_AUTHORIZATION_FAILED",
+	"nobody DeleteShareGroupOffsets 0-0":   "ErrorCode=GROUP_AUTHORIZATION_FAILED",
+	"reader DeleteShareGroupOffsets 0-0":   "ErrorCode=GROUP_AUTHORIZATION_FAILED",
 	// Kafka sends no response to this denial.
 	"nobody DescribeUserScramCredentials 0-0": "ErrorCode=CLUSTER_AUTHORIZATION_FAILED",
 	"reader DescribeUserScramCredentials 0-0": "ErrorCode=CLUSTER_AUTHORIZATION_FAILED",

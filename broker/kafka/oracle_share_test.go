@@ -120,6 +120,7 @@ func fillShareTopic(p *peer, name string) [16]byte {
 	p.setShareStart(name, name, 0)
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 150 {
+		_ = p.nc.SetDeadline(time.Now().Add(time.Minute)) // a failure shows in the request
 		p.produce(name, 0, slices.Repeat([]string{"v"}, 1+random.IntN(40))...)
 	}
 	return id
@@ -205,6 +206,7 @@ func shareSequences(dial func() *peer, seeds int) [][]string {
 		p := dial()
 		workers.Go(func() {
 			for seed := first; seed < seeds; seed += connections {
+				_ = p.nc.SetDeadline(time.Now().Add(2 * time.Minute)) // a failure shows in the next request
 				all[seed] = shareSequence(p, topic, id, seed)
 			}
 		})

@@ -375,7 +375,6 @@ func (a *assessment) assessGroups() {
 		g, hasMoved := groups[name], link.HasMoved(name)
 		if g.IsShare {
 			shared = append(shared, name)
-			continue
 		}
 		if hasMoved {
 			g.Waiting = ""
@@ -400,7 +399,7 @@ func (a *assessment) assessGroups() {
 		}
 	}
 	if len(shared) > 0 {
-		a.note("the positions of share groups do not carry over: %s", humanize.FirstFew(shared, 5))
+		a.note(shareGroupLimits, humanize.FirstFew(shared, 5))
 	}
 }
 

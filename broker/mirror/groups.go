@@ -138,8 +138,9 @@ func (c *offsetCopier) takeSnapshot(image *metadata.Image, wanted map[string]tim
 		}
 	}
 	fetched := c.source.fetchOffsets(ctx, names)
+	hasShares := c.addStartOffsets(ctx, image, s, fetched)
 	// A topic may have been created again just before the offsets were read, and they name topics only by name.
-	if len(names) > 0 && c.source.refresh(ctx) != nil {
+	if (len(names) > 0 || hasShares) && c.source.refresh(ctx) != nil {
 		fetched, s.err = nil, errors.New("the source cannot be read")
 	}
 	hasOffsets := false
@@ -400,7 +401,7 @@ func (c *offsetCopier) copyOffsets(s *snapshot) (err error) {
 			continue
 		}
 		started++
-		c.opts.Coordinators.Groups().CopyOffsets(name, g.offsets, func() bool {
+		c.copyGroup(name, g, func() bool {
 			// The end of the link, or the last promotion, may have admitted the group since the snapshot was taken.
 			link := c.Meta.Image().Link
 			return c.gate.hasMoved(link, name) || !c.gate.isClosed(link)

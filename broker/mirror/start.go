@@ -153,8 +153,9 @@ func (m *Mirror) examine(
 	}
 	for name, g := range groups {
 		if g.isShare && link.Groups.Matches(name) {
-			plan.note("the position of share group %.200q does not carry over", name)
-		} else if link.Groups.Matches(name) {
+			plan.note(shareGroupLimits, fmt.Sprintf("%.200q", name))
+		}
+		if link.Groups.Matches(name) {
 			result.GroupCount++
 		}
 	}

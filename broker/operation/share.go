@@ -1,6 +1,10 @@
 package operation
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
 
 // ShareRecords lists the in-flight and the discarded records of a share group, in the partitions that the node leads.
 // It needs DESCRIBE on the cluster.
@@ -30,4 +34,31 @@ type ShareRange struct {
 	Member     string `json:"member,omitempty"` // holds the records, or was the last to hold them
 	// Time is when the lock expires, or when the records were discarded.
 	Time time.Time `json:"time,omitzero"`
+}
+
+// Compare orders ranges by topic, partition and offset.
+func (r ShareRange) Compare(o ShareRange) int {
+	return cmp.Or(cmp.Compare(r.Topic, o.Topic), cmp.Compare(r.Partition, o.Partition), cmp.Compare(r.First, o.First))
+}
+
+// IsDiscarded reports whether the records are not delivered again.
+func (r ShareRange) IsDiscarded() bool { return r.State != "acquired" && r.State != "available" }
+
+// Offsets returns the offsets as text, such as 5 or 5-9.
+func (r ShareRange) Offsets() string {
+	if r.First == r.Last {
+		return fmt.Sprint(r.First)
+	}
+	return fmt.Sprintf("%d-%d", r.First, r.Last)
+}
+
+// When returns Time as text, relative to now.
+func (r ShareRange) When(now time.Time) string {
+	switch {
+	case r.Time.IsZero():
+		return ""
+	case r.IsDiscarded():
+		return fmt.Sprintf("%v ago", max(0, now.Sub(r.Time)).Round(time.Second))
+	}
+	return fmt.Sprintf("locked for %v", max(0, r.Time.Sub(now)).Round(time.Second))
 }

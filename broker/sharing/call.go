@@ -25,6 +25,11 @@ const (
 func (m *Manager) CallAll(requests []share.Request) ([]share.State, []group.Code) {
 	ctx, cancel := context.WithTimeout(m.life.Draining(), callTimeout)
 	defer cancel()
+	return m.CallAllWithin(ctx, requests)
+}
+
+// CallAllWithin is CallAll with retries until ctx ends.
+func (m *Manager) CallAllWithin(ctx context.Context, requests []share.Request) ([]share.State, []group.Code) {
 	states, codes := make([]share.State, len(requests)), make([]group.Code, len(requests))
 	var calls errgroup.Group
 	calls.SetLimit(maxParallelCalls)

@@ -10,7 +10,6 @@
 package sharing
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -170,10 +169,7 @@ func (m *Manager) ListRecords(
 			}
 		}
 	}
-	slices.SortFunc(list.InFlight, func(a, b operation.ShareRange) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition),
-			cmp.Compare(a.First, b.First))
-	})
+	slices.SortFunc(list.InFlight, operation.ShareRange.Compare)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, d := range m.discards {

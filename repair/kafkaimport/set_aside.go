@@ -36,7 +36,7 @@ func (im *importer) mayBeCurrent(r *replica, t *sourceTopic) bool {
 	if t == nil || int(r.index) >= len(t.Partitions) {
 		// A KRaft log can lose its end without a trace, so only its record of the deletion settles the matter.
 		state := kafkadir.StateOf(filepath.Base(r.path))
-		return !im.cluster.isRemoved(r.topicID) && r.topic != shareStateTopic &&
+		return !im.cluster.isRemoved(r.topicID) &&
 			(state == kafkadir.Current || (!im.cluster.complete && state != kafkadir.Deleted))
 	}
 	return r.topicID == t.ID || r.topicID == [16]byte{}

@@ -21,6 +21,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/archive/archivereport"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/internal/client/settings"
 	"chronik.dev/chronik/internal/client/trashlist"
@@ -102,6 +103,8 @@ type Snapshot struct {
 	Settings      *Result[[]settings.Entry]        `json:"settings,omitempty"`
 	SettingsTopic string                           `json:"settings_topic,omitempty"`
 	Trash         *Result[trashlist.Inventory]     `json:"trash,omitempty"`
+	// ShareRecords is set if Group is a share group.
+	ShareRecords *Result[*operation.ShareRecordList] `json:"share_records,omitempty"`
 }
 
 // Result is the answer to a request. If Err is set, Value is empty or incomplete.
@@ -235,6 +238,7 @@ func (s *Snapshot) mergedWith(earlier *Snapshot) *Snapshot {
 	keepIfNil(&c.Trash, earlier.Trash)
 	keepIfNil(&c.Groups, earlier.Groups)
 	keepIfNil(&c.Group, earlier.Group)
+	keepIfNil(&c.ShareRecords, earlier.ShareRecords)
 	keepIfNil(&c.Clients, earlier.Clients)
 	keepIfNil(&c.Events, earlier.Events)
 	keepIfNil(&c.Report, earlier.Report)

@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/client/settings"
@@ -72,6 +73,11 @@ func (src *Source) Poll(ctx context.Context, req live.PollRequest) *live.Snapsho
 		s.SettingsTopic = req.Settings
 		s.Settings = request(ctx, src, func(s *session.Session) ([]settings.Entry, error) {
 			return settings.Describe(s, settings.Target{Kind: settings.Topic, Name: req.Settings})
+		})
+	}
+	if s.Group != nil && s.Group.GroupType == groupstate.ShareType {
+		s.ShareRecords = request(ctx, src, func(s *session.Session) (*operation.ShareRecordList, error) {
+			return groupstate.ListShareRecords(s, req.Group)
 		})
 	}
 	if req.Trash {

@@ -136,6 +136,7 @@ func (s *adminSource) Snapshot() admin.Snapshot {
 		}
 	}
 	snap.Transactions.Open, snap.Transactions.Oldest = b.OpenTransactions()
+	snap.Shares = s.shareStats()
 	snap.Events = admin.EventCounts(b.EventCounts())
 	s.addKafkaStats(&snap)
 	return snap

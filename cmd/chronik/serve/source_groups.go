@@ -32,7 +32,7 @@ func (s *adminSource) Groups() ([]admin.Group, error) {
 	all := make([]admin.Group, 0, len(listed.Groups))
 	for i, l := range listed.Groups {
 		// A group without its offsets would look as if it had no lag.
-		if err := kerr.ErrorForCode(fetched.Groups[i].ErrorCode); err != nil {
+		if err := kerr.ErrorForCode(fetched.Groups[i].ErrorCode); err != nil && l.GroupType != shareType {
 			return nil, fmt.Errorf("the offsets of consumer groups are not available: %w", err)
 		}
 		g := described[l.Group]
@@ -50,7 +50,14 @@ func (s *adminSource) Groups() ([]admin.Group, error) {
 		addUncommitted(&g)
 		all = append(all, g)
 	}
+	states, err := s.addSharePartitions(all)
+	if err != nil {
+		return nil, fmt.Errorf("the offsets of share groups are not available: %w", err)
+	}
 	s.addLag(all)
+	for p, state := range states {
+		correctShareLag(p, state)
+	}
 	slices.SortFunc(all, func(a, b admin.Group) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
 }
@@ -58,14 +65,19 @@ func (s *adminSource) Groups() ([]admin.Group, error) {
 // describeGroups returns the assignor and members of each group, using the request that matches the group's protocol.
 func describeGroups(c *coordinator.Coordinator, listed []kmsg.ListGroupsResponseGroup) map[string]admin.Group {
 	classic, consumer := kmsg.NewPtrDescribeGroupsRequest(), kmsg.NewPtrConsumerGroupDescribeRequest()
+	var shares []string
 	for _, g := range listed {
-		if g.GroupType == "consumer" {
+		switch g.GroupType {
+		case "consumer":
 			consumer.Groups = append(consumer.Groups, g.Group)
-		} else {
+		case shareType:
+			shares = append(shares, g.Group)
+		default:
 			classic.Groups = append(classic.Groups, g.Group)
 		}
 	}
 	all := map[string]admin.Group{}
+	describeShareGroups(c, shares, all)
 	for _, d := range await(c.DescribeGroups, classic).Groups {
 		g := admin.Group{Name: d.Group, Protocol: d.Protocol, Members: []admin.GroupMember{}}
 		for i := range d.Members {

@@ -62,7 +62,7 @@ func findReaders(s *session.Session) (readers, []string) {
 			if g.State != "Empty" {
 				active[g.Type] = append(active[g.Type], g.Group)
 			}
-		case g.Type == "share":
+		case g.Type == groupstate.ShareType:
 			share = append(share, g.Group)
 		default:
 			failed = append(failed, g.Group)
@@ -104,8 +104,7 @@ func (r readers) addCommitted(s *session.Session, groups []string) (failed []str
 	return failed
 }
 
-// addShareOffsets is addCommitted for Apache Kafka's share groups, which have read everything before their start
-// offsets.
+// addShareOffsets is addCommitted for share groups, which have read everything before their start offsets.
 func (r readers) addShareOffsets(s *session.Session, groups []string) (failed []string) {
 	if len(groups) == 0 {
 		return nil

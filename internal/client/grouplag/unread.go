@@ -40,7 +40,9 @@ func findUnreadRecords(s *session.Session, g *groupstate.Group) []*unreadRecord 
 		if p.End == nil {
 			continue
 		}
-		if from := lag.FirstUnread(committed(p), *p.Start, *p.End); from < *p.End {
+		// A share group without a start offset has no position to lag from.
+		hasPosition := p.Committed != nil || !g.IsShare()
+		if from := lag.FirstUnread(committed(p), *p.Start, *p.End); from < *p.End && hasPosition {
 			searches, topics = append(searches, &unreadRecord{PartitionOffset: p, next: from}), append(topics, p.Topic)
 		} else {
 			p.FirstUnread = new(int64(-1))

@@ -44,17 +44,23 @@ func DescribeAll(s *session.Session, readLogs func() LogOffsets) ([]*Group, erro
 	if len(committing) > 0 {
 		commits = s.Admin.FetchManyOffsets(s.Ctx, committing...)
 	}
+	for _, l := range listed {
+		if l.Type != "classic" && l.Type != "consumer" {
+			described[l.Group] = otherGroup(s, l)
+		}
+	}
 	logs := readLogs()
 	var all []*Group
 	for _, l := range listed {
 		g := described[l.Group]
-		if l.Type != "classic" && l.Type != "consumer" {
-			g = otherGroup(l)
-		}
 		failure = cmp.Or(failure, commits[l.Group].Err)
 		if g != nil && commits[l.Group].Err == nil {
 			g.scope = s.Advice
-			g.addOffsets(commits[l.Group].Fetched, logs)
+			positions := commits[l.Group].Fetched
+			if g.IsShare() {
+				positions, failure = g.starts, cmp.Or(failure, g.offsetsErr)
+			}
+			g.addOffsets(positions, logs)
 			all = append(all, g)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package groupstate describes a consumer group of either protocol: its members, its committed offsets and its lag.
+// Package groupstate describes a consumer group or a share group: its members, its committed offsets and its lag.
 // `chronik group` and `chronik consume` use it.
 package groupstate
 
@@ -16,6 +16,7 @@ import (
 
 	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
@@ -57,7 +58,16 @@ type Group struct {
 	ExpiryUnknown bool           `json:"expiry_unknown,omitempty"` // why ExpirySeconds is null
 	Cause         *lag.Cause     `json:"cause,omitempty"`
 
+	// Records is set for a share group on chronik. With RecordsError, it lacks the records of some nodes.
+	Records      *operation.ShareRecordList `json:"records,omitempty"`
+	RecordsError string                     `json:"records_error,omitempty"`
+
 	scope advice.Scope // for the commands in notes
+
+	// These are set for a share group.
+	starts     kadm.OffsetResponses
+	shareLags  map[kafkatext.TopicPartition]int64 // without the finished records after the start offset
+	offsetsErr error                              // the cause of OffsetsUnknown
 }
 
 // OffsetsExpiry is the time until the first committed offset of an empty group expires.
@@ -93,6 +103,7 @@ type PartitionOffset struct {
 	Host        string `json:"host,omitempty"`
 	Note        string `json:"note,omitempty"`
 	LeaderEpoch int32  `json:"-"` // of the committed offset; -1 if unknown
+	members     int    // to which the partition is assigned
 	// Unknown means that the partition exists, but no leader has reported its offsets.
 	Unknown bool `json:"lag_unknown,omitempty"`
 
@@ -108,11 +119,13 @@ func Describe(s *session.Session, name string) (*Group, error) {
 	if err != nil || g.OffsetsUnknown {
 		return g, err
 	}
-	var commits kadm.OffsetResponses
-	err = s.RetryCoordinator(func() (err error) {
-		commits, err = s.Admin.FetchOffsets(s.Ctx, name)
-		return err
-	})
+	commits := g.starts
+	if !g.IsShare() {
+		err = s.RetryCoordinator(func() (err error) {
+			commits, err = s.Admin.FetchOffsets(s.Ctx, name)
+			return err
+		})
+	}
 	if err != nil {
 		return nil, s.RequestError("read the offsets of group "+name, err,
 			session.Needs(acl.Group, acl.Describe, name)...)
@@ -168,6 +181,9 @@ func (g *Group) addOffsets(commits kadm.OffsetResponses, logs LogOffsets) {
 			o.Member = m.Member
 			o.Client = m.Client
 			o.Host = m.Host
+			if o.members++; o.members > 1 && g.IsShare() {
+				o.Member, o.Client, o.Host = "", humanize.Count(o.members, "member"), ""
+			}
 		}
 	}
 	g.addLogOffsets(logs, offsets, g.topics(commits))
@@ -301,6 +317,8 @@ func (g *Group) addPartition(o *PartitionOffset) {
 		fallthrough
 	case o.End == nil:
 		o.Note = "the partition does not exist or has no leader"
+	case o.Committed == nil && g.IsShare():
+		o.Lag, o.Note = new(int64(0)), "the first fetch sets the start offset"
 	case o.Committed == nil:
 		g.Uncommitted++
 		g.countAllAsLag(o, "no committed offset")
@@ -308,6 +326,9 @@ func (g *Group) addPartition(o *PartitionOffset) {
 		g.countAllAsLag(o, fmt.Sprintf("committed %d past the end", *o.Committed-*o.End))
 	default:
 		records := *o.End - *o.Committed
+		if reported, ok := g.shareLags[kafkatext.TopicPartition{Topic: o.Topic, Partition: o.Partition}]; ok {
+			records = reported
+		}
 		o.Lag = &records
 		g.Lag += records
 		if *o.Committed < *o.Start && records > 0 {

@@ -17,7 +17,7 @@ import (
 // Listed is a group as ListGroups reports it.
 type Listed struct {
 	Group, State string
-	Type         string // classic, consumer, or a type that only Apache Kafka has, such as share or streams
+	Type         string // classic, consumer, share, or a type that only Apache Kafka has, such as streams
 	ProtocolType string
 	Coordinator  int32
 }
@@ -58,8 +58,7 @@ func CommitsOffsets(groupType string) bool {
 	return groupType == "classic" || groupType == "consumer" || groupType == "streams"
 }
 
-// describeOtherType describes a group that uses neither the classic nor the consumer protocol, with what ListGroups
-// reports about it.
+// describeOtherType describes a group that uses neither the classic nor the consumer protocol.
 func describeOtherType(s *session.Session, name string) (*Group, error) {
 	// The group may be among those of the brokers that did respond, so an error does not matter here.
 	all, _ := List(s)
@@ -67,15 +66,20 @@ func describeOtherType(s *session.Session, name string) (*Group, error) {
 	if i < 0 || all[i].Type == "classic" || all[i].Type == "consumer" {
 		return nil, notFoundError(s, name)
 	}
-	return otherGroup(all[i]), nil
+	return otherGroup(s, all[i]), nil
 }
 
-func otherGroup(g Listed) *Group {
-	return &Group{
+// otherGroup describes a share group. Of other types, it knows only what ListGroups reports.
+func otherGroup(s *session.Session, g Listed) *Group {
+	other := &Group{
 		Group: g.Group, State: g.State, Type: g.Type, Coordinator: g.Coordinator,
 		MembersUnknown: g.State != "Empty", OffsetsUnknown: !CommitsOffsets(g.Type),
 		Members: []Member{}, Partitions: []PartitionOffset{},
 	}
+	if other.IsShare() {
+		other.readShareGroup(s)
+	}
+	return other
 }
 
 // memberCount returns a phrase such as "2 members".
@@ -95,6 +99,9 @@ func (g *Group) describeWithoutOffsets() []string {
 
 // OffsetsUnknownReason explains why a group with OffsetsUnknown has no offsets to show or change.
 func (g *Group) OffsetsUnknownReason() string {
+	if g.offsetsErr != nil {
+		return advice.Escape(fmt.Sprintf("cannot read or change the offsets of share group %s: %v", g.Group, g.offsetsErr))
+	}
 	return advice.Escape(fmt.Sprintf(
 		"chronik cannot read or change the offsets of %s group %s; use Apache Kafka's tool for that group type",
 		g.Type, g.Group))

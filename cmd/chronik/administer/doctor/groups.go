@@ -30,12 +30,12 @@ func (r *Report) checkGroups(s *session.Session) {
 	}
 	listed = slices.DeleteFunc(listed, func(g groupstate.Listed) bool {
 		// Groups such as those of Kafka Connect use the protocol for membership only.
-		return !groupstate.CommitsOffsets(g.Type) ||
+		return (!groupstate.CommitsOffsets(g.Type) && g.Type != groupstate.ShareType) ||
 			(g.Type == "classic" && g.ProtocolType != "" && g.ProtocolType != "consumer")
 	})
 	groups := make([]*groupstate.Group, len(listed))
 	forEach(s, len(listed), func(s *session.Session, i int) {
-		if g, err := groupstate.Describe(s, listed[i].Group); err == nil {
+		if g, err := groupstate.Describe(s, listed[i].Group); err == nil && !g.OffsetsUnknown {
 			grouplag.Explain(s, g, nil, time.Now())
 			groups[i] = g
 		}

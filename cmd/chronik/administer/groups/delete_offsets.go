@@ -63,6 +63,9 @@ func (o *deleteOffsetsOptions) run(a *output.App, s *session.Session, group stri
 	if err != nil {
 		return err
 	}
+	if err := g.CheckCommitsOffsets(); err != nil {
+		return err
+	}
 	selected, partitions, err := o.selectOffsets(s, g)
 	if err != nil {
 		return err

@@ -34,7 +34,11 @@ to read the topic.
 The command also says when retention may delete unread records, when the offsets of an empty group
 expire, and why the group lags: a partition has no leader, the group has no members or is
 rebalancing, or a transaction is open. With --for it takes two samples, and can also tell that a
-partition is stalled, that one partition gets most of the records, or that the group is too slow.`,
+partition is stalled, that one partition gets most of the records, or that the group is too slow.
+
+A share group has a start offset in place of the committed offset. On chronik, the command also lists
+its records in flight, with their member and delivery count, and the latest records that were
+rejected or reached the delivery limit. That needs permission to describe the cluster.`,
 		Example: `  chronik group describe billing
   chronik group describe billing --for 10s
   chronik group describe billing audit -o json`,
@@ -70,6 +74,9 @@ func (o *describeOptions) run(ctx context.Context, a *output.App, s *session.Ses
 		}
 		if !g.OffsetsUnknown {
 			grouplag.Explain(s, g, earlier[name], time.Now())
+		}
+		if g.IsShare() && !g.OffsetsUnknown {
+			addShareRecords(s, g)
 		}
 		if err := p.Item(g); err != nil {
 			return err

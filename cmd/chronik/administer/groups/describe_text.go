@@ -19,6 +19,9 @@ func writeGroup(g *groupstate.Group, w io.Writer) error {
 	rows := &output.Table{
 		To: w, Headers: []string{"topic", "partition", "committed", "end", "lag", "age", "client", "host", "note"},
 	}
+	if g.IsShare() {
+		rows.Headers[2] = "start"
+	}
 	for _, p := range g.Partitions {
 		lag := "-"
 		if p.Lag != nil {
@@ -38,6 +41,9 @@ func writeGroup(g *groupstate.Group, w io.Writer) error {
 		}
 	}
 	if err := rows.Flush(); err != nil {
+		return err
+	}
+	if err := writeShareRecords(g, w); err != nil {
 		return err
 	}
 	return remote.WriteLines(w, g.MemberNotes())

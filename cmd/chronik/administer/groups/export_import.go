@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"sort"
@@ -40,7 +39,7 @@ func newExportCommand(a *output.App) *cobra.Command {
 		Short: "Export committed offsets to stdout",
 		Long: `Write the committed offsets of the given groups, or of all groups, to stdout, for a backup or a
 migration to another cluster. The default format is -o ndjson, one JSON line per offset. 'chronik
-group import' reads every output format. Apache Kafka's share groups have no committed offsets, and
+group import' reads every output format. Share groups have no committed offsets, and
 are skipped with a warning.`,
 		Example: `  chronik group export > offsets.ndjson
   chronik group export billing audit -o json`,
@@ -93,10 +92,11 @@ func exportOffsets(a *output.App, s *session.Session, groups []string, listed bo
 			continue
 		case err != nil:
 			return err
-		case g.OffsetsUnknown && !listed:
-			return errors.New(g.OffsetsUnknownReason())
-		case g.OffsetsUnknown:
-			fmt.Fprintf(a.Err, "warning: not exported: %s\n", g.OffsetsUnknownReason())
+		}
+		if err := g.CheckCommitsOffsets(); err != nil && !listed {
+			return err
+		} else if err != nil {
+			fmt.Fprintf(a.Err, "warning: not exported: %v\n", err)
 			continue
 		}
 		sum.Groups++
@@ -179,8 +179,8 @@ func planImport(s *session.Session, exported []exportedOffset) ([]*offsetChange,
 		if err != nil {
 			return nil, nil, err
 		}
-		if g.OffsetsUnknown {
-			return nil, nil, errors.New(g.OffsetsUnknownReason())
+		if err := g.CheckCommitsOffsets(); err != nil {
+			return nil, nil, err
 		}
 		groups[k.Group] = g
 		committed[k.Group] = map[kafkatext.TopicPartition]*int64{}

@@ -67,12 +67,12 @@ func newListCommand(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List consumer groups with their state and, optionally, their lag",
-		Long: `List consumer groups with their state and group protocol: classic or consumer (KIP-848). --lag adds
-the number of members and the lag of each group, which is the number of records after the committed
-offsets, summed over all partitions.
+		Long: `List consumer groups with their state and group protocol: classic, consumer (KIP-848) or share
+(KIP-932). --lag adds the number of members and the lag of each group, which is the number of records
+after the committed offsets, summed over all partitions. The lag of a share group is the number of
+its unfinished records.
 
-Apache Kafka also has share and streams groups. The members of both and the lag of a share group
-are shown as ? (unknown).`,
+Apache Kafka also has streams groups, whose members are shown as ? (unknown).`,
 		Example: `  chronik group list
   chronik group list --lag --state Stable -o json
   chronik group list --protocol classic`,
@@ -82,13 +82,14 @@ are shown as ? (unknown).`,
 	cmd.Flags().BoolVar(&o.lag, "lag", false, "show members and lag, which takes several requests per group")
 	cmd.Flags().StringSliceVar(&o.states, "state", nil, "list only groups in this `STATE`: Stable, Empty, "+
 		"PreparingRebalance, CompletingRebalance, Assigning, Reconciling")
-	cmd.Flags().StringVar(&o.protocol, "protocol", "", "list only groups that use this `PROTOCOL`: classic or consumer")
+	cmd.Flags().StringVar(&o.protocol, "protocol", "",
+		"list only groups that use this `PROTOCOL`: classic, consumer or share")
 	// This fails only if the flag does not exist.
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(
 		[]string{"Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"},
 		cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("protocol",
-		cobra.FixedCompletions(groupTypes[:2], cobra.ShellCompDirectiveNoFileComp))
+		cobra.FixedCompletions(groupTypes[:3], cobra.ShellCompDirectiveNoFileComp))
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ReadOnly)
@@ -231,6 +232,9 @@ pass --yes.`,
 func describeOffsets(g *groupstate.Group) string {
 	if g.OffsetsUnknown {
 		return g.Type + " group state"
+	}
+	if g.IsShare() {
+		return output.Pluralize(g.CommittedPartitions(), "start offset")
 	}
 	return output.Pluralize(g.CommittedPartitions(), "committed offset")
 }

@@ -35,6 +35,7 @@ type offsetChange struct {
 	Done      bool   `json:"done"`
 	Error     string `json:"error,omitempty"`
 	metadata  string
+	isShare   bool  // To is a start offset
 	epoch     int32 // leader epoch of the preceding record; -1 if unknown
 }
 
@@ -51,6 +52,7 @@ type resetOptions struct {
 	remote.ClientOptions
 	topics       []string
 	all, create  bool
+	share        bool
 	to           string
 	by           int64
 	apply, hasBy bool
@@ -69,7 +71,10 @@ rejected.
 POSITION is ` + remote.PositionHelp + `.
 
 --by N shifts each committed offset by N records, backwards if N is negative, and stops at the start
-or the end of the partition.`,
+or the end of the partition.
+
+For a share group, the command sets the start offsets. It forgets the acknowledgements and delivery
+counts of these partitions, so every record from the new offset on is delivered.`,
 		Example: `  chronik group reset-offsets billing --topic orders --to beginning
   chronik group reset-offsets billing --topic orders:0,2 --to 2026-01-02T15:04:05Z --apply
   chronik group reset-offsets billing --all-topics --by -100 --apply`,
@@ -88,6 +93,7 @@ or the end of the partition.`,
 	f.BoolVar(&o.apply, "apply", false, "commit the offsets instead of only showing the plan")
 	usage.DryRunFlag(cmd, new(bool))
 	f.BoolVar(&o.create, "create", false, "create the group if it does not exist")
+	f.BoolVar(&o.share, "share", false, "the group is a share group; needed only with --create")
 	cmd.MarkFlagsOneRequired("to", "by")
 	cmd.MarkFlagsMutuallyExclusive("to", "by")
 	cmd.MarkFlagsOneRequired("topic", "all-topics")
@@ -117,12 +123,18 @@ func (o *resetOptions) run(a *output.App, cmd *cobra.Command, group string) erro
 	g, err := groupstate.Describe(s, group)
 	if output.ExitCode(err) == output.ExitNotFound && o.create {
 		g, err = &groupstate.Group{Group: group}, nil
+		if o.share {
+			g.Type = groupstate.ShareType
+		}
 	}
 	if err != nil {
 		return err
 	}
 	if g.OffsetsUnknown {
 		return errors.New(g.OffsetsUnknownReason())
+	}
+	if o.share && !g.IsShare() {
+		return usage.Errorf("--share: group %s uses the %s protocol; choose another name", g.Group, g.Type)
 	}
 	wanted, err := o.selectPartitions(s, g)
 	if err != nil {
@@ -197,7 +209,7 @@ func (o *resetOptions) planReset(
 			m := &offsetChange{
 				Group: g.Group, Topic: topic, Partition: number, From: committed[kafkatext.TopicPartition{
 					Topic: topic, Partition: number,
-				}], To: b.Offset, Start: b.Start, End: b.End, epoch: -1,
+				}], To: b.Offset, Start: b.Start, End: b.End, epoch: -1, isShare: g.IsShare(),
 			}
 			if o.hasBy {
 				if m.From == nil {
@@ -268,7 +280,13 @@ func commitOffsets(s *session.Session, moves []*offsetChange) error {
 				Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata,
 			})
 		}
-		done, err := s.Admin.CommitOffsets(s.Ctx, group, offsets)
+		var done kadm.OffsetResponses
+		var err error
+		if groupMoves[0].isShare {
+			done, err = groupstate.AlterStartOffsets(s, group, offsets)
+		} else {
+			done, err = s.Admin.CommitOffsets(s.Ctx, group, offsets)
+		}
 		for _, m := range groupMoves {
 			r, answered := done.Lookup(m.Topic, m.Partition)
 			switch {

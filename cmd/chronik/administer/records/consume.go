@@ -33,6 +33,7 @@ type consumeOptions struct {
 	idle                                  time.Duration
 	untilEnd                              bool // also set by --until
 	dryRun                                bool
+	share                                 bool // also set if the group exists and is a share group
 
 	// validate derives these from the flags.
 	end    session.Position
@@ -54,6 +55,9 @@ records until --count, --until, --until-end, --timeout or Ctrl-C stops it. With 
 that consumer group, starts at the group's committed offsets, and commits the offset of each record after
 printing it. Without --group it commits nothing, and with --dry-run it starts at the group's offsets
 without joining or committing.
+
+If GROUP is a share group, the command accepts each record after printing it. --share creates a share
+group, which starts at the end of the topic unless its share.auto.offset.reset says otherwise.
 
 --from and --until are ` + remote.PositionHelp + `.
 A time stands for the first record at or after that time. --until stops each partition before that
@@ -91,6 +95,7 @@ On a terminal, unprintable characters of a record are escaped. A pipe or a file 
 	usage.DryRunFlag(cmd, &o.dryRun)
 	f.Int32SliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, as `N,N`")
 	f.StringVarP(&o.group, "group", "g", "", "consume as a member of `GROUP` and commit offsets")
+	f.BoolVar(&o.share, "share", false, "the group is a share group; needed only if it does not exist yet")
 	f.Int64VarP(&o.count, "count", "n", 0, "stop after `N` records; 0 means no limit")
 	f.BoolVar(&o.untilEnd, "until-end", false,
 		"stop at the end offsets that the partitions had when the command started")
@@ -143,6 +148,9 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 	s.Purpose = acl.Read
 	begin, err := o.resolveStart(s, topic, position, committed)
 	if err != nil {
+		return err
+	}
+	if err := o.checkShareFlags(cmd); err != nil {
 		return err
 	}
 	end, err := o.resolveEnd(s, topic, begin, committed)
@@ -203,6 +211,8 @@ func (o *consumeOptions) validate() (session.Position, *recordtext.Format, error
 		return position, nil, usage.CheckOneOf("--isolation", o.isolation, "committed", "uncommitted")
 	case o.count < 0 || o.idle < 0:
 		return position, nil, usage.Errorf("--count and --timeout cannot be negative")
+	case o.share && o.group == "":
+		return position, nil, usage.Errorf("--share needs --group")
 	case o.group != "" && len(o.filter) > 0:
 		return position, nil, usage.Errorf("--group cannot be combined with a filter: the group would commit the " +
 			"offsets of records that were not printed, and never read them")
@@ -282,6 +292,10 @@ func (o *consumeOptions) applyCommittedOffsets(
 	if err != nil {
 		return err
 	}
+	if o.share && !g.IsShare() {
+		return usage.Errorf("--share: group %s uses the %s protocol; choose another name", g.Group, g.Type)
+	}
+	o.share = g.IsShare()
 	for _, p := range g.Partitions {
 		b, ok := all[p.Partition]
 		if !ok || p.Topic != topic || p.Committed == nil {

@@ -38,6 +38,7 @@ type consumer struct {
 	// assigned holds the partitions that the group has assigned to this consumer. It is nil before the first assignment
 	// and without a group. The client's rebalance callbacks change it under mu.
 	assigned map[int32]bool
+	ackErr   error // of acknowledgements in a share group; guarded by mu
 }
 
 // consumeSummary is the summary in the output of `consume`.
@@ -108,7 +109,9 @@ func (c *consumer) run(ctx context.Context, address string, opts []kgo.Opt, posi
 func (c *consumer) newClient(
 	ctx context.Context, address string, opts []kgo.Opt, position session.Position,
 ) (*kgo.Client, error) {
-	if c.o.group != "" {
+	if c.o.group != "" && c.o.share {
+		opts = append(opts, c.shareOptions()...)
+	} else if c.o.group != "" {
 		opts = append(opts, kgo.ConsumerGroup(c.o.group), kgo.ConsumeTopics(c.topic),
 			kgo.ConsumeResetOffset(position.ResetOffset()), kgo.DisableAutoCommit(),
 			kgo.BlockRebalanceOnPoll(), kgo.OnPartitionsAssigned(c.onAssigned), kgo.OnPartitionsRevoked(c.onRevoked),
@@ -237,6 +240,9 @@ func (c *consumer) printAndCommit(ctx context.Context, client *kgo.Client, fetch
 	// The commit must outlive an interrupt, because the records have already been printed.
 	commit, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.o.Timeout)
 	defer cancel()
+	if c.o.share {
+		return c.accept(commit, client, done)
+	}
 	if err := client.CommitRecords(commit, done...); err != nil {
 		return fmt.Errorf(
 			"cannot commit offsets for group %s: %w; the most recently printed records will be consumed again",
