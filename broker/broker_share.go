@@ -118,7 +118,8 @@ func (b *Broker) SharePositions(ctx context.Context, names []string) (map[string
 		}
 		for _, t := range topics {
 			for _, index := range t.Partitions {
-				key := share.Key{Group: name, TopicPartition: ident.TopicPartition{TopicID: t.TopicID, Partition: index}}
+				id := ident.TopicPartition{TopicID: t.TopicID, Partition: index}
+				key := share.Key{Group: name, TopicPartition: id}
 				requests = append(requests, share.Request{Operation: share.Describe, Key: key})
 				topicNames = append(topicNames, t.Topic)
 			}

@@ -100,7 +100,8 @@ func (g *Group) describeWithoutOffsets() []string {
 // OffsetsUnknownReason explains why a group with OffsetsUnknown has no offsets to show or change.
 func (g *Group) OffsetsUnknownReason() string {
 	if g.offsetsErr != nil {
-		return advice.Escape(fmt.Sprintf("cannot read or change the offsets of share group %s: %v", g.Group, g.offsetsErr))
+		return advice.Escape(fmt.Sprintf("cannot read or change the offsets of share group %s: %v", g.Group,
+			g.offsetsErr))
 	}
 	return advice.Escape(fmt.Sprintf(
 		"chronik cannot read or change the offsets of %s group %s; use Apache Kafka's tool for that group type",

@@ -29,7 +29,8 @@ func (g *Group) CheckCommitsOffsets() error {
 	case g.OffsetsUnknown:
 		return errors.New(g.OffsetsUnknownReason())
 	case g.IsShare():
-		return fmt.Errorf("share group %s has start offsets, not committed offsets; %s shows them", advice.Escape(g.Group),
+		return fmt.Errorf("share group %s has start offsets, not committed offsets; %s shows them",
+			advice.Escape(g.Group),
 			g.scope.Command("group describe", g.Group).Quoted())
 	}
 	return nil
