@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 
+	tea "github.com/charmbracelet/bubbletea"
+
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/tui/live"
 )
@@ -21,8 +23,8 @@ func (c fakeShareCluster) Poll(ctx context.Context, req live.PollRequest) *live.
 
 func TestDiscardedRecordOpens(t *testing.T) {
 	c := newFakeCluster()
-	m := c.open(false)
-	m.options.Source = fakeShareCluster{c}
+	m := newModel(t.Context(), Options{Source: fakeShareCluster{c}, Read: c.read})
+	m.Update(tea.WindowSizeMsg{Width: 80, Height: 24})
 	m.openGroup("billing")
 	m.Update(m.startPoll()())
 	expectAfter(t, m, "r", `orders-1 +1 +rejected`)
