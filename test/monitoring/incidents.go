@@ -39,13 +39,13 @@ func sustains(cause func(context.Context, *cluster) error, alerts ...string) inc
 	return incident{alerts: alerts, cause: cause, sustained: true}
 }
 
-// caused awaits alerts whose incidents take up to a minute, and have therefore begun in an earlier stage.
+// caused awaits alerts whose incidents take a minute, and have therefore begun in an earlier stage.
 func caused(alerts ...string) incident { return incident{alerts: alerts} }
 
 // stages run in order, and each builds on the state that the previous one leaves. The incidents of a stage overlap.
 var stages = [][]incident{
 	{
-		causes(throttleMirror),
+		causes(throttleMirror, "ChronikMirrorLagging"),
 		causes(deleteTopicOfSource, "ChronikMirrorStopped"),
 		causes(leaveTransactionOpen, "ChronikTransactionOpenTooLong"),
 		causes(installShortLivedCertificates, "ChronikCertificateExpiring", "ChronikCertificateExpired"),
@@ -66,7 +66,7 @@ var stages = [][]incident{
 		sustains(fillDiskOfNode2, "ChronikDiskSpaceLow", "ChronikDiskFull", "ChronikReplicaLagging"),
 		causes(mountEmptyArchive, "ChronikArchiveStopped"),
 	},
-	{causes(fillDiskWithoutArchive), causes(freeDiskOfNode2), caused("ChronikMirrorLagging")},
+	{causes(fillDiskWithoutArchive), causes(freeDiskOfNode2)},
 	{
 		causes(stopNode2, "ChronikNodeDown", "ChronikPartitionsOffline", "ChronikPartitionsUnderMinISR",
 			"ChronikPartitionsUnderReplicated", "ChronikConsumerLagUnknown"),
