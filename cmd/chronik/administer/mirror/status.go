@@ -167,7 +167,7 @@ var statePhrases = []struct {
 // headline returns the first line of the status.
 func headline(m operation.Mirror, byState map[operation.TopicState][]string) string {
 	if m.Stopped && len(byState[operation.WasReverted]) == 0 {
-		return fmt.Sprintf("the link to %s is stopped; %d of %s are not promoted", m.From,
+		return fmt.Sprintf("the link to %s is stopped; not promoted: %d of %s", m.From,
 			len(byState[operation.Mirroring]), humanize.Count(len(m.TopicStates), "topic"))
 	}
 	var parts []string
