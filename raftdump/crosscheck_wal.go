@@ -115,6 +115,8 @@ func (v *verifier) checkPartitionRef(f finding.Finding, id logstate.Identity, kn
 	}
 	t := known.TopicsByID[id.ID]
 	switch {
+	case t.FedBelow > 0 && id.RaftIndex < t.Index:
+		return // an earlier copy of a mirrored topic, which was deleted and copied again under the same ID
 	case t.Name != id.Topic && t.Hidden == nil && t.RevealedMS == 0 && !ident.IsRename(t.ID, id.Topic, t.Name):
 		f.Evidence = fmt.Sprintf("it has topic ID %x as %q, but the metadata has it as %q", id.ID, id.Topic, t.Name)
 	case int(id.Partition) >= len(t.Partitions):

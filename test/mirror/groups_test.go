@@ -106,8 +106,8 @@ func TestManyGroups(t *testing.T) {
 	check()
 }
 
-// TestOffsetsFollowTheSource copies an offset of 0, a reset and a deletion. Offsets in a topic that the link does not
-// copy must not hold up the others.
+// TestOffsetsFollowTheSource copies an offset of 0 and a reset. Offsets in a topic that the link does not copy must not
+// hold up the others. A group that the source no longer has keeps its offsets, because they may be the last copy.
 func TestOffsetsFollowTheSource(t *testing.T) {
 	f := withSharedKafka(t, 1)
 	topic, excluded := f.source.create("orders", 1), f.source.createNamed("excluded-"+f.prefix, 1)
@@ -124,12 +124,12 @@ func TestOffsetsFollowTheSource(t *testing.T) {
 	f.ours.awaitCommitted(reset, topic, 900)
 	f.ours.awaitCommitted(deleted, topic, 7)
 
-	f.source.commit(reset, topic, 100)
 	get(f.source.Admin.DeleteGroup(f.ctx, deleted))(f)
+	f.source.commit(reset, topic, 100)
 	if offset := f.ours.awaitCommitted(reset, topic, 100); offset.Metadata != "at 100" {
 		t.Errorf("the metadata of the offset is %q", offset.Metadata)
 	}
-	f.ours.awaitCommitted(deleted, topic, -1)
+	f.ours.awaitCommitted(deleted, topic, 7)
 	f.ours.awaitCommitted("excluded-"+f.prefix, topic, -1)
 	f.awaitReady()
 }

@@ -205,7 +205,8 @@ func TestBehindDeleteRetention(t *testing.T) {
 	end(kgo.TryAbort)
 	f.source.send(1, &kgo.Record{Topic: topic, Key: []byte("deleted-0")})
 	f.awaitCompaction(topic, func(batches []link.Batch) bool {
-		return !slices.ContainsFunc(batches, func(b link.Batch) bool { return b.First() <= 3 })
+		// Kafka keeps the last batch of each producer, without its records.
+		return !slices.ContainsFunc(batches, func(b link.Batch) bool { return b.First() <= 3 && b.Count() > 0 })
 	})
 	f.restart(f.cluster.Nodes...)
 	f.start()
@@ -289,7 +290,7 @@ func TestRetentionPassesTheLink(t *testing.T) {
 	f.source.deleteRecords(topic, 51)
 	f.proxy.connect(f.source.Seeds[0])
 	f.awaitEqual(topic)
-	f.awaitIncident(f.leader(topic, 0).Dir, topic, "51")
+	f.awaitIncident(f.leader(topic, 0).Dir, topic, "mirror-gap", "the offsets 5 to")
 	f.awaitReady()
 	f.checkDirectories(topic)
 }
@@ -503,7 +504,8 @@ func TestChronikSourceAndBack(t *testing.T) {
 	f.ours.commit(group, topic, 40)
 
 	f.source, f.ours, f.from, f.cluster = f.ours, f.source, f.ours.Seeds[0], first
-	f.start()
+	f.rejected(f.cluster.Run(f.startArgs()...), topic, "read-only", "--yes")
+	f.start("--yes")
 	f.awaitEqual(topic)
 	f.ours.awaitCommitted(group, topic, 40)
 	f.ours.checkReadOnly(topic)

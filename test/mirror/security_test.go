@@ -260,17 +260,21 @@ func (s *secured) checkNoCredential() {
 	defer archive.Close()
 	s.must(node.InParallel(s.cluster.Nodes, (*node.Node).Stop))
 	for _, files := range []fs.FS{archive, os.DirFS(s.cluster.Dir)} {
-		hasLink := false
+		// A bundle omits addresses, so any JSON shows that it was searched.
+		proof, hasProof := s.from, false
+		if files == fs.FS(archive) {
+			proof = "{"
+		}
 		s.must(fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
 			if err != nil || !entry.Type().IsRegular() {
 				return err
 			}
 			content, err := fs.ReadFile(files, name)
-			hasLink = hasLink || bytes.Contains(content, []byte(s.from))
+			hasProof = hasProof || bytes.Contains(content, []byte(proof))
 			return errors.Join(err, unless(!bytes.Contains(content, []byte(secret)), "%s has a password", name))
 		}))
-		if !hasLink {
-			s.Error("no file has the address of the source, so the search proves nothing")
+		if !hasProof {
+			s.Errorf("no file has %q, so the search proves nothing", proof)
 		}
 	}
 }

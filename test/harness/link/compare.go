@@ -212,3 +212,6 @@ func Compare(ctx context.Context, source, ours *Side, topic string, equal Equali
 	}
 	return nil
 }
+
+// Count returns the number of records.
+func (b Batch) Count() int { return int(binary.BigEndian.Uint32(b[57:])) }
