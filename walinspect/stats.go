@@ -83,10 +83,7 @@ type statsKey struct {
 func (t *Target) Stats(o StatsOptions, emit func(*TopicStats) error) (*StatsSummary, error) {
 	began := time.Now()
 	s := &statsCollector{t: t, o: o, rows: map[statsKey]*tally{}}
-	s.v = &verifier{
-		t: t, level: Default, emit: func(*finding.Finding) error { return nil }, badBatches: map[string]bool{},
-		sum: Verification{Verdict: finding.Notice, Findings: map[finding.Verdict]int{}},
-	}
+	s.v = t.newVerifier(Default, func(*finding.Finding) error { return nil })
 	t.setProgressTotal()
 	err := s.run()
 	sum := &StatsSummary{Target: t.Path, Kind: t.Kind, Live: t.live, LastLSN: s.last}

@@ -97,6 +97,17 @@ type verifier struct {
 	forwardTo chan<- *finding.Finding // set in a worker; see newWorker
 }
 
+func (t *Target) newVerifier(level Level, emit func(*finding.Finding) error) *verifier {
+	return &verifier{
+		t: t, level: level, emit: emit, badBatches: map[string]bool{}, missing: map[string]bool{},
+		expectedFiles: sync.OnceValue(t.readExpectedFiles),
+		sum: Verification{
+			Target: t.Path, Kind: t.Kind, Level: level, Live: t.live, Verdict: finding.Notice,
+			Findings: map[finding.Verdict]int{},
+		},
+	}
+}
+
 // Verify emits a finding for every defect in the target and continues after damage. The findings are not ordered by
 // severity. It stops when emit returns an error.
 //
@@ -104,11 +115,7 @@ type verifier struct {
 // changing, and returns a valid summary together with ErrNodeStarted.
 func (t *Target) Verify(level Level, emit func(*finding.Finding) error) (*Verification, error) {
 	began := time.Now()
-	v := &verifier{t: t, level: level, emit: emit, badBatches: map[string]bool{}, missing: map[string]bool{},
-		expectedFiles: sync.OnceValue(t.readExpectedFiles), sum: Verification{
-			Target: t.Path, Kind: t.Kind, Level: level, Live: t.live, Verdict: finding.Notice,
-			Findings: map[finding.Verdict]int{},
-		}}
+	v := t.newVerifier(level, emit)
 	t.setProgressTotal()
 	err := v.run()
 	if err == nil {
