@@ -97,10 +97,10 @@ func (v *view) partition(id ident.TopicPartition) (sourcePartition, bool) {
 // isUsable reports whether the last request for the view has succeeded.
 func (v *view) isUsable() bool { return v.err == nil && !v.at.IsZero() }
 
-// lacks reports whether the source has confirmed that it shows no such partition.
+// lacks reports whether the source showed no such partition when it last responded.
 func (v *view) lacks(id ident.TopicPartition) bool {
 	_, exists := v.partition(id)
-	return !exists && v.isUsable()
+	return !exists && v.topics != nil
 }
 
 func (v *view) failureText() string {

@@ -1,0 +1,34 @@
+package mirror
+
+import (
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/internal/ident"
+)
+
+func TestBarrier(t *testing.T) {
+	var b barrier
+	id := ident.TopicPartition{Partition: 1}
+	for _, step := range []struct {
+		name                string
+		at                  time.Duration
+		end                 int64
+		position            position
+		isPassed, isLeftOut bool
+	}{
+		{name: "at the end", end: 10, position: position{Stable: 10}, isPassed: true},
+		{name: "in a transaction", end: 20, position: position{Stable: 10, Committed: 20}},
+		{name: "an unknown end", at: time.Second, end: -1, position: position{Stable: 20}},
+		{name: "behind for too long", at: barrierLimit, end: 30, isPassed: true, isLeftOut: true},
+		{name: "at a recent end", at: barrierLimit + time.Second, end: 40, position: position{Stable: 30}},
+		{name: "stopped", at: barrierLimit + time.Second, end: 40, position: position{IsStopped: true}, isPassed: true,
+			isLeftOut: true},
+	} {
+		isPassed, leftOut := b.check(map[ident.TopicPartition]int64{id: step.end},
+			map[ident.TopicPartition]position{id: step.position}, testTime.Add(step.at))
+		if isPassed != step.isPassed || (len(leftOut) > 0) != step.isLeftOut {
+			t.Errorf("%s: passed %v, left out %v", step.name, isPassed, leftOut)
+		}
+	}
+}
