@@ -34,7 +34,7 @@ func TestAcceptBatches(t *testing.T) {
 		seenUntil            time.Time
 		isInvalid, hasMissed bool
 	}{
-		{name: "above the high watermark, without a gap", second: batchOf(t, 12, 2, slices.Repeat([]string{"c"}, 9)...)},
+		{name: "above the high watermark, no gap", second: batchOf(t, 12, 2, slices.Repeat([]string{"c"}, 9)...)},
 		{name: "above the high watermark, after a gap", second: batchOf(t, 20, 2, "c"), isInvalid: true},
 		{name: "an offset that goes back", second: batchOf(t, 11, 2, "c"), isInvalid: true},
 		{name: "an epoch that goes back", second: batchOf(t, 12, 1, "c"), isInvalid: true},

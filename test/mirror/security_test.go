@@ -199,7 +199,8 @@ func (s *secured) checkWrongSettings() {
 	// A cluster that enforces no ACLs must not serve what the source protects.
 	s.grant(s.source, allow("bob", kadm.OpRead).Topics("any"))
 	open, _ := s.startCluster(1, "chronik.mirror.client.file="+s.clientFile[0])
-	s.rejected(open.Run("mirror", "start", "--from", s.from))
+	s.rejected(open.Run("mirror", "start", "--from", s.from), "enforces none")
+	open, _ = s.startCluster(1) // without a client file, for the source's plaintext listener
 	s.rejected(open.Run("mirror", "start", "--from", s.source.Seeds[0]), "ACL")
 }
 
