@@ -396,6 +396,11 @@ func (e *edit) moveGroups(c *metapb.MoveGroups) *Error {
 		return err
 	}
 	link.MovedGroups = slices.Compact(slices.Sorted(slices.Values(slices.Concat(link.MovedGroups, c.Groups))))
+	returned := slices.Sorted(slices.Values(c.Returned))
+	link.MovedGroups = slices.DeleteFunc(link.MovedGroups, func(name string) bool {
+		_, found := slices.BinarySearch(returned, name)
+		return found
+	})
 	if len(link.MovedGroups) > MaxMovedGroups {
 		return newError(metapb.Verdict_LIMIT_EXCEEDED, "at most %d groups can move", MaxMovedGroups)
 	}

@@ -143,6 +143,10 @@ func (a *assessment) addStopped() {
 	if a.has(metadata.Reverted) {
 		a.add(operation.LinkStopped, advice.Manual("delete the topics here when you no longer need them"),
 			"the link has been reverted, and its topics are read-only here")
+		if a.has(metadata.Mirroring) {
+			a.add(operation.LinkStopped, startStep.Because("to resume it"),
+				"the revert has stopped the link, so the topics that were not promoted are not copied or forwarded")
+		}
 		return
 	}
 	a.add(operation.LinkStopped, startStep.Because("to resume it"), "the link is stopped, and its topics are read-only")
@@ -309,7 +313,7 @@ func (a *assessment) assessNodes() {
 		case r.SourceError != "":
 			a.note("node %d cannot watch the source for other writes: %s", r.Node, r.SourceError)
 		}
-		if r.Settings != nil {
+		if r.Settings != nil && r.Settings.LinkBeganMS == a.image.Link.BeganMS {
 			hasSettings = true
 			a.status.Notes = append(a.status.Notes, r.Settings.Notes...)
 			for _, p := range r.Settings.Problems {
@@ -387,12 +391,18 @@ func (a *assessment) assessGroups() {
 			t := a.image.Topics[topic]
 			reads = reads || (t != nil && t.Mirror.In(metadata.Mirroring) && a.criteria.topics.Matches(topic))
 		}
-		if g.HasMembers && hasMoved {
+		if hasMoved && g.Ahead != "" {
+			p := newProblem(operation.GroupOnSource, advice.Command("group delete", name).Because("if the offsets "+
+				"here are right, delete the group on the source; otherwise have its offsets copied again"),
+				"group %.200q has moved here, but is further on the source: %s", name, g.Ahead)
+			p.Group = name
+			a.status.Problems = append(a.status.Problems, p)
+		} else if g.HasMembers && hasMoved {
 			a.note("group %.200q has moved, but has members on the source again; their offsets are not copied", name)
 		}
 		if g.HasMembers && reads && !a.criteria.writeBack {
 			p := newProblem(operation.GroupOnSource,
-				after("point its consumers at this cluster, or promote with --write-back", promoteStep),
+				writeBackStep.Because("point its consumers at this cluster, or keep the source up to date"),
 				"group %.200q still has members on the source", name)
 			p.Group = name
 			a.status.Problems = append(a.status.Problems, p)

@@ -52,6 +52,7 @@ type groupSnapshot struct {
 	topics  []string            // in which it has offsets on the source
 	// obstacle says why the group cannot move on the basis of this snapshot, or is "".
 	obstacle string
+	ahead    string // for a group that has moved: where it is further on the source than here, or ""
 }
 
 // offsetCopier is the state of runOffsets.
@@ -133,7 +134,7 @@ func (c *offsetCopier) takeSnapshot(image *metadata.Image, wanted map[string]tim
 		s.groups[name] = cmp.Or(s.groups[name], &groupSnapshot{})
 	}
 	for name, g := range s.groups {
-		if !g.isShare && (g.hasMembers || !image.Link.HasMoved(name)) {
+		if !g.isShare {
 			names = append(names, name)
 		}
 	}
@@ -143,7 +144,6 @@ func (c *offsetCopier) takeSnapshot(image *metadata.Image, wanted map[string]tim
 	if (len(names) > 0 || hasShares) && c.source.refresh(ctx) != nil {
 		fetched, s.err = nil, errors.New("the source cannot be read")
 	}
-	hasOffsets := false
 	for name, g := range s.groups {
 		_, isListed := listing[name]
 		result, isFetched := fetched[name]
@@ -157,10 +157,11 @@ func (c *offsetCopier) takeSnapshot(image *metadata.Image, wanted map[string]tim
 			g.obstacle = "it is unknown whether it has members on the source"
 		}
 		s.err = cmp.Or(s.err, c.checkFetched(name, result, s.began))
-		hasOffsets = hasOffsets || len(g.offsets) > 0
 	}
 	maps.DeleteFunc(c.unstableSince, func(name string, _ time.Time) bool { return !fetched[name].isUnstable })
-	if hasOffsets {
+	c.checkMovedGroups(ctx, image, s)
+	hasOffsets := func(g *groupSnapshot) bool { return len(g.offsets) > 0 }
+	if slices.ContainsFunc(slices.Collect(maps.Values(s.groups)), hasOffsets) {
 		s.ends = c.listEnds(image)
 	}
 	return s
@@ -282,7 +283,7 @@ func (c *offsetCopier) publish(s *snapshot, wanted map[string]time.Time) {
 	for name, g := range s.groups {
 		r := groupReport{
 			Name: name, IsListed: g.hasMembers || len(g.topics) > 0 || g.isShare, HasMembers: g.hasMembers,
-			IsConsumer: g.isConsumer, IsShare: g.isShare, Topics: g.topics,
+			IsConsumer: g.isConsumer, IsShare: g.isShare, Topics: g.topics, Ahead: g.ahead,
 		}
 		if !s.isComplete && !r.IsListed && old[name].IsListed {
 			r, r.Waiting = old[name], ""

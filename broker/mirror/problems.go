@@ -16,13 +16,14 @@ import (
 
 // The next steps that several problems share.
 var (
-	statusStep  = advice.Command("mirror status")
-	startStep   = advice.Command("mirror start")
-	stopStep    = advice.Command("mirror stop")
-	promoteStep = advice.Command("mirror promote")
-	revertStep  = advice.Command("mirror revert")
-	clusterStep = advice.Command("cluster status")
-	sourceStep  = advice.Manual("check the source, its ACLs and %s; the link retries by itself",
+	statusStep    = advice.Command("mirror status")
+	startStep     = advice.Command("mirror start")
+	stopStep      = advice.Command("mirror stop")
+	promoteStep   = advice.Command("mirror promote")
+	writeBackStep = promoteStep.Flag("--write-back", "7d")
+	revertStep    = advice.Command("mirror revert")
+	clusterStep   = advice.Command("cluster status")
+	sourceStep    = advice.Manual("check the source, its ACLs and %s; the link retries by itself",
 		config.MirrorClientFile)
 	waitStep = after("wait", statusStep)
 )

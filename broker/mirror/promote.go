@@ -146,6 +146,7 @@ func (m *Mirror) promote(
 			a.add(operation.OffsetsBehind, waitStep, "%s", describeOffsets(r.OffsetsAgeMS, r.OffsetsObstacle))
 		}
 	}
+	checkWayBack(a)
 	if c.writeBack && len(a.status.Problems) == 0 {
 		w.checkWriteBack(ctx, a, result.Topics)
 	}
@@ -159,6 +160,26 @@ func (m *Mirror) promote(
 		return nil
 	}
 	return w.holdAndTakeOver(ctx, hold, c, writeBackMS, result)
+}
+
+// checkWayBack keeps a promotion from ending the way back of earlier ones by accident. A revert returns all promoted
+// topics or none.
+func checkWayBack(a *assessment) {
+	for _, t := range a.image.LinkedTopics() {
+		switch {
+		case t.Mirror.In(metadata.WritingBack) && !a.criteria.writeBack:
+			next := writeBackStep
+			if a.criteria.topics.Text != "" {
+				next = next.Flag("--topics", a.criteria.topics.Text)
+			}
+			a.add(operation.NotWrittenBack, next.Because("choose a short period to give up the way back, or keep it"),
+				"topic %s is written back, and cannot be reverted after a promotion without write-back", t.Name)
+			return
+		case t.Mirror.In(metadata.Promoted, metadata.Detached) && a.criteria.writeBack:
+			a.note("a revert will not be possible, because topic %s is promoted and not written back", t.Name)
+			return
+		}
+	}
 }
 
 // holdAndTakeOver makes writes wait, lets the copy reach the source's ends, and commits the takeover or rolls back.

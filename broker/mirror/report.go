@@ -86,7 +86,7 @@ type groupReport struct {
 	Name                                      string
 	IsListed, HasMembers, IsConsumer, IsShare bool
 	Topics                                    []string `json:",omitempty"`
-	Waiting                                   string   `json:",omitempty"`
+	Waiting, Ahead                            string   `json:",omitempty"`
 }
 
 // gather sends a request to all nodes that are not fenced, and returns their reports in the order of their IDs.

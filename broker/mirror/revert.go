@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
@@ -153,18 +153,25 @@ func (w *worker) assessRevert(ctx context.Context, t task) (*assessment, error) 
 	return a, nil
 }
 
-// describeUnreturned names the topics that the source does not get by a revert.
-func describeUnreturned(image *metadata.Image) []string {
-	var names []string
-	for name, t := range image.Topics {
-		if t.Mirror == nil && !t.Internal {
-			names = append(names, name)
+// describeUnreturned says what a revert means for the topics that it does not return.
+func describeUnreturned(image *metadata.Image) (notes []string) {
+	var local, mirroring []string
+	for _, name := range slices.Sorted(maps.Keys(image.Topics)) {
+		if t := image.Topics[name]; t.Mirror == nil && !t.Internal {
+			local = append(local, name)
+		} else if t.Mirror.In(metadata.Mirroring) {
+			mirroring = append(mirroring, name)
 		}
 	}
-	if slices.Sort(names); len(names) == 0 {
-		return nil
+	if len(local) > 0 {
+		notes = append(notes, "topics that were created in this cluster stay here: "+humanize.FirstFew(local, 10))
 	}
-	return []string{"topics that were created in this cluster stay here: " + humanize.FirstFew(names, 10)}
+	if len(mirroring) > 0 {
+		notes = append(notes, fmt.Sprintf("a revert stops the whole link, so the topics that were not promoted are "+
+			"neither copied nor forwarded until %s resumes it: %s", startStep.Quoted(),
+			humanize.FirstFew(mirroring, 10)))
+	}
+	return notes
 }
 
 // abortTransactions fences the producers of this node's coordinator that have a transaction in a topic that is
@@ -201,16 +208,11 @@ func (m *Mirror) abortTransactions(ctx context.Context) (open int, err error) {
 // commits is set, it commits these offsets on the source.
 func (w *worker) listMovedGroups(ctx context.Context, r *report, commits bool) error {
 	image := w.Meta.Image()
-	resp, err := await(ctx, func(done func(*kmsg.ListGroupsResponse)) {
-		w.opts.Coordinators.Groups().ListGroups(&kmsg.ListGroupsRequest{Version: 4}, done)
-	})
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	groups, err := w.localGroups(ctx)
 	if err != nil {
 		return fmt.Errorf("its groups cannot be listed: %w", err)
 	}
-	for _, g := range resp.Groups {
+	for _, g := range groups {
 		if !w.gate.hasMoved(image.Link, g.Group) {
 			continue
 		}

@@ -16,25 +16,35 @@ const settingsInterval = 5 * time.Second
 type settingsOutcome struct {
 	Notes    []string
 	Problems []operation.MirrorProblem
+	// LinkBeganMS identifies the settings of the link for which the round was made.
+	LinkBeganMS int64
+}
+
+// settingsCause holds what starts a round before it is due, if it changes.
+type settingsCause struct {
+	linkBeganMS     int64
+	topics, deleted int
 }
 
 // runSettings copies topics, settings, ACLs and quotas while this node is the active controller.
 func (w *worker) runSettings() {
 	var dueAt time.Time
-	var followed *metapb.SetMirror
+	var followed settingsCause
 	for w.sleep(retryPause, nil) {
-		link := w.Meta.Image().Link
+		image := w.Meta.Image()
+		link := image.Link
 		if !link.IsRunning() || w.Meta.Controller() != w.NodeID {
 			w.settings.Store(nil)
 			dueAt = time.Time{}
 			w.sleep(tickInterval, nil)
 			continue
 		}
-		if settings := link.Settings(); time.Now().Before(dueAt) && settings.Topics == followed.GetTopics() {
+		cause := settingsCause{link.BeganMS, len(image.Topics), len(image.Deleted)}
+		// The view has the error of a source that cannot be used.
+		if (time.Now().Before(dueAt) && cause == followed) || !w.source.current().isUsable() {
 			continue
-		} else if followed = settings; !w.source.current().isUsable() {
-			continue // the view has the error
 		}
+		followed = cause
 		outcome := w.copySettings(w.ctx)
 		w.settings.Store(&outcome)
 		dueAt = time.Now().Add(settingsInterval)
@@ -45,17 +55,23 @@ func (w *worker) runSettings() {
 func (w *worker) copySettings(ctx context.Context) settingsOutcome {
 	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
 	defer cancel()
-	plan, _, err := w.planSettings(ctx, w.source, w.Meta.Image().Link)
+	link := w.Meta.Image().Link
+	if link == nil {
+		return settingsOutcome{}
+	}
+	plan, _, err := w.planSettings(ctx, w.source, link)
 	if err != nil {
-		return settingsOutcome{Problems: []operation.MirrorProblem{newProblem(operation.SourceFailing, sourceStep,
-			"topics and settings are not copied: %v", err)}}
+		return settingsOutcome{LinkBeganMS: link.BeganMS, Problems: []operation.MirrorProblem{
+			newProblem(operation.SourceFailing, sourceStep, "topics and settings are not copied: %v", err),
+		}}
 	}
 	for _, theirs := range plan.adoptable {
 		plan.notCopied(theirs.name, startStep.Because("to make it read-only here and follow the source"),
 			"both sides take its writes")
 	}
 	w.commitPlan(ctx, plan)
-	return settingsOutcome{plan.notes, plan.problems}
+	plan.noteLeftBehind(w.source.current())
+	return settingsOutcome{plan.notes, plan.problems, link.BeganMS}
 }
 
 // planSettings reads the source, and returns the plan for a link with the given settings.

@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -96,7 +97,8 @@ func (p *settingsPlan) planTopics(topics []*sourceTopic, settings map[string]top
 		case described.err == kerr.UnknownTopicOrPartition || p.image.Deleted[theirs.id] != nil:
 			// The topic is being created or deleted there, or its replicas here have yet to drop it.
 			if ours == nil && described.err == nil {
-				p.notCopied(theirs.name, clusterStep, "some nodes have yet to drop its earlier copy")
+				p.problems = append(p.problems, newProblem(operation.MirrorUnknown, clusterStep,
+					"topic %s is copied again when all nodes have dropped its earlier copy", theirs.name))
 			}
 		case described.err != nil:
 			p.notCopied(theirs.name, sourceStep, "its settings cannot be read: %v", described.err)
@@ -117,6 +119,25 @@ func (p *settingsPlan) planTopics(topics []*sourceTopic, settings map[string]top
 	for _, setting := range slices.Sorted(maps.Keys(p.skipped)) {
 		p.note("the setting %s does not carry over, because chronik does not accept it: %s", setting,
 			humanize.FirstFew(p.skipped[setting], 3))
+	}
+}
+
+// noteLeftBehind names the topics and partitions that have appeared on the source after their promotion.
+func (p *settingsPlan) noteLeftBehind(v *view) {
+	var names []string
+	for _, theirs := range v.topics {
+		switch ours := p.image.TopicsByID[theirs.id]; {
+		case ours == nil && p.link.Complete && p.link.Topics.Matches(theirs.name):
+			names = append(names, theirs.name)
+		case ours != nil && ours.Mirror.In(promotedStates...):
+			for i := len(ours.Partitions); i < len(theirs.partitions); i++ {
+				names = append(names, logstate.DirName(theirs.name, int32(i)))
+			}
+		}
+	}
+	if slices.Sort(names); len(names) > 0 {
+		p.note("these exist only on the source, and are not copied after the promotion: %s",
+			humanize.FirstFew(names, 10))
 	}
 }
 

@@ -137,7 +137,13 @@ func (m *Mirror) examine(
 	for _, t := range followedTopics(image, link, v) {
 		names, result.Partitions = append(names, t.name), result.Partitions+len(t.partitions)
 	}
-	if result.TopicCount = len(names); len(names) == 0 && !link.Complete {
+	result.TopicCount = len(names)
+	switch {
+	case len(names) > 0 || link.Complete || len(image.LinkedTopics()) > 0:
+	case len(v.topics) > 0 && link.Topics.Text != "":
+		plan.note("none of the source's %s matches --topics, which is a regular expression for whole names, such as "+
+			"'orders|billing-.*'", humanize.Count(len(v.topics), "topic"))
+	default:
 		plan.note("the source shows no topic to copy; it hides those on which the link's user lacks Describe")
 	}
 	needed := []acl.Operation{acl.Read, acl.DescribeConfigs}

@@ -107,7 +107,7 @@ func (w *worker) findPositions(all []assignment) {
 
 func (w *worker) stopOtherWrites(p *tracked, first, end int64) {
 	w.stopPartition(p, metadata.OtherWrites, "the source has records at the offsets %d to %d that this cluster "+
-		"lacks, because a client wrote there", first, end-1)
+		"lacks; a client wrote them there, and they were not copied", first, end-1)
 }
 
 // nextBatch returns the batch that begins at an offset. If there is none, it releases the partition and returns nil.
@@ -137,6 +137,9 @@ func (w *worker) writeBack(broker int32, batches []*outgoing) {
 		headers[i], _ = batch.Parse(o.raw) // nextBatch has parsed it
 		batch.SetBaseOffset(o.raw, 0)
 		batch.SetLeaderEpoch(o.raw, -1)
+		if headers[i].LogAppendTime() && !headers[i].IsControl() {
+			batch.ClearAppendTime(o.raw)
+		}
 		switch h := &headers[i]; {
 		case h.IsControl():
 			markers = append(markers, o)

@@ -231,3 +231,20 @@ func TestMemberOfUnknownGroupRejoins(t *testing.T) {
 		return unless(errors.Is(err, kerr.UnknownMemberID), "the heartbeat returns %v", err)
 	})
 }
+
+// TestGroupThatContinuesOnTheSource moves a group by accident, and follows the advice.
+func TestGroupThatContinuesOnTheSource(t *testing.T) {
+	f, _ := withChronikSource(t, 1)
+	topic, name := f.source.create("orders", 1), f.prefix+"billing"
+	f.source.write(topic, "order", 100)
+	f.start()
+	f.awaitEqual(topic)
+	f.ours.commit(name, topic, 3)
+	f.source.commit(name, topic, 60)
+	f.awaitProblem(operation.GroupOnSource, name, "60", "group delete")
+	f.run("group", "delete", name, "--yes")
+	f.ours.awaitCommitted(name, topic, 60)
+	f.source.commit(name, topic, 70)
+	f.ours.awaitCommitted(name, topic, 70)
+	f.awaitReady()
+}

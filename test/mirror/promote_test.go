@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -364,4 +365,31 @@ func (f *fixture) killDuringPromotion(topic, step, victim string) {
 	}
 	release()
 	f.must(f.cluster.Start(victims...))
+}
+
+// TestRevertOfOneWave promotes and reverts a topic with LogAppendTime, while another one stays with the source.
+func TestRevertOfOneWave(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	wave, rest := f.source.create("wave", 1, "message.timestamp.type=LogAppendTime"), f.source.create("rest", 1)
+	f.source.write(wave, "theirs", 10)
+	f.start()
+	f.promote("--topics", wave, "--write-back", "1h")
+	f.ours.write(wave, "ours", 10)
+	f.awaitReady()
+	f.rejected(f.cluster.Run("mirror", "promote", "--yes", "--idle", "1s"), wave, "--write-back")
+	f.await("the write-back", func() error { return unless(f.source.bounds(wave).End == 20, "it is behind") })
+	f.run("mirror", "status", "--verify", "--idle", "1s")
+
+	get(f.source.Admin.CreatePartitions(f.ctx, 1, wave))(f)
+	f.awaitStatus("a note on the new partition", func(m operation.Mirror) bool {
+		return strings.Contains(fmt.Sprint(m.Notes), wave+"-1")
+	})
+	if result := f.run("mirror", "revert", "--yes"); !strings.Contains(result.Stdout, rest) {
+		t.Errorf("the revert does not name the topic that it stops: %v", result)
+	}
+	f.awaitProblem(operation.LinkStopped, "not promoted", "mirror start")
+	f.run("topic", "delete", wave, "--yes")
+	f.start("--wait")
+	f.source.write(rest, "later", 10)
+	f.awaitEqual(wave, rest)
 }

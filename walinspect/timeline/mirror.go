@@ -62,6 +62,10 @@ func (n *names) describeMirrorCommand(command *metapb.Command) string {
 			return fmt.Sprintf("%s-%d (%s)", topic, s.Partition, cause)
 		})
 	case *metapb.Command_MoveGroups:
+		if len(c.MoveGroups.Returned) > 0 {
+			return "groups follow the mirror's source again: " +
+				listOf(c.MoveGroups.Returned, func(name string) string { return name })
+		}
 		return "groups moved here from the mirror's source: " +
 			listOf(c.MoveGroups.Groups, func(name string) string { return name })
 	case *metapb.Command_CopyAccess:

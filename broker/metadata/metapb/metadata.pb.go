@@ -5271,6 +5271,7 @@ func (x *MirrorStop) GetReason() string {
 type MoveGroups struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Groups        []string               `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Returned      []string               `protobuf:"bytes,2,rep,name=returned,proto3" json:"returned,omitempty"` // groups that lose the mark
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5308,6 +5309,13 @@ func (*MoveGroups) Descriptor() ([]byte, []int) {
 func (x *MoveGroups) GetGroups() []string {
 	if x != nil {
 		return x.Groups
+	}
+	return nil
+}
+
+func (x *MoveGroups) GetReturned() []string {
+	if x != nil {
+		return x.Returned
 	}
 	return nil
 }
@@ -5966,10 +5974,11 @@ const file_metadata_proto_rawDesc = "" +
 	"MirrorStop\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\rR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"$\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"@\n" +
 	"\n" +
 	"MoveGroups\x12\x16\n" +
-	"\x06groups\x18\x01 \x03(\tR\x06groups\"|\n" +
+	"\x06groups\x18\x01 \x03(\tR\x06groups\x12\x1a\n" +
+	"\breturned\x18\x02 \x03(\tR\breturned\"|\n" +
 	"\n" +
 	"CopyAccess\x123\n" +
 	"\x04acls\x18\x01 \x01(\v2\x1f.chronik.metadata.v1.ChangeAclsR\x04acls\x129\n" +

@@ -332,6 +332,14 @@ func SetProducer(b []byte, id int64, epoch int16, sequence int32) {
 	setCRC(b)
 }
 
+// ClearAppendTime makes the records of a complete batch show their producer's timestamps again, and updates the CRC.
+// Apache Kafka rejects a produced batch that has FlagLogAppendTime.
+func ClearAppendTime(b []byte) {
+	be := binary.BigEndian
+	be.PutUint16(b[posAttributes:], be.Uint16(b[posAttributes:])&^FlagLogAppendTime)
+	setCRC(b)
+}
+
 // SetProducerID changes the producer ID of a complete batch, and updates the CRC.
 func SetProducerID(b []byte, id int64) {
 	binary.BigEndian.PutUint64(b[posProducerID:], uint64(id))

@@ -220,6 +220,8 @@ func awaitFirstCopy(a *output.App, s *session.Session, topics int) error {
 				return err
 			}
 			return output.Errorf(output.ExitFailed, "the first copy is incomplete")
+		case !isCopying && len(m.TopicStates) == 0 && topics == 0 && !m.Complete:
+			return output.Errorf(output.ExitFailed, "nothing was copied, because the link has no topic yet")
 		case !isCopying && (len(m.TopicStates) >= topics || m.Complete):
 			r.addf("the first copy is complete")
 			r.addf("next: %s", s.Advice.Command("mirror status"))

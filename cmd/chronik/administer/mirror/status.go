@@ -129,7 +129,12 @@ func (o *statusOptions) describe(scope advice.Scope, m statusResult) *report {
 	if isMirroring && !m.Stopped {
 		r.addSettings(m.MirrorSettings)
 	}
-	if !writeBackEnd.IsZero() {
+	lost := slices.Concat(byState[operation.WasPromoted], byState[operation.Detached])
+	switch {
+	case writeBackEnd.IsZero():
+	case len(lost) > 0:
+		r.addf("a revert is not possible, because there is no write-back for %s", countAndList(lost, "topic"))
+	default:
 		r.addf("write-back ends at %s; until then, %s returns to the source", writeBackEnd.Local().Format(time.RFC3339),
 			scope.Command("mirror revert").Quoted())
 	}
@@ -141,7 +146,7 @@ func (o *statusOptions) describe(scope advice.Scope, m statusResult) *report {
 	r.addProblems(m.Problems)
 	if m.isReady() && len(byState[operation.Mirroring]) > 0 {
 		promote := o.addTo(scope.Command("mirror promote"))
-		if o.writeBack {
+		if o.writeBack || !writeBackEnd.IsZero() {
 			promote = promote.Flag("--write-back", "7d")
 		}
 		r.addf("ready to promote")
@@ -166,7 +171,7 @@ var statePhrases = []struct {
 
 // headline returns the first line of the status.
 func headline(m operation.Mirror, byState map[operation.TopicState][]string) string {
-	if m.Stopped && len(byState[operation.WasReverted]) == 0 {
+	if m.Stopped && (len(byState[operation.WasReverted]) == 0 || len(byState[operation.Mirroring]) > 0) {
 		return fmt.Sprintf("the link to %s is stopped; not promoted: %d of %s", m.From,
 			len(byState[operation.Mirroring]), humanize.Count(len(m.TopicStates), "topic"))
 	}
