@@ -38,14 +38,20 @@ func TestLikeKafka(t *testing.T) {
 		}
 		return
 	}
-	data, err := os.ReadFile(golden)
+	got := (&transcript{
+		p: startNode(t, Options{}, "transaction.abort.timed.out.transaction.cleanup.interval.ms=100").dial(),
+	}).all()
+	compareTranscript(t, golden, got, differences)
+}
+
+// compareTranscript compares chronik's lines with Kafka's in a file. differences has chronik's results, by name, where
+// they deliberately differ.
+func compareTranscript(t *testing.T, file string, got []string, differences map[string]string) {
+	data, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := strings.Split(strings.TrimSpace(string(data)), "\n")
-	got := (&transcript{
-		p: startNode(t, Options{}, "transaction.abort.timed.out.transaction.cleanup.interval.ms=100").dial(),
-	}).all()
 	used := map[string]bool{}
 	for i := range max(len(want), len(got)) {
 		var w, g string
