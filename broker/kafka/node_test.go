@@ -60,6 +60,14 @@ func startWithListener(
 	t testing.TB, fs vfs.FS, wrap func(net.Listener) net.Listener, o Options, pairs ...string,
 ) *testNode {
 	t.Helper()
+	return startWithLogger(t, fs, wrap, slog.New(slog.DiscardHandler), o, pairs...)
+}
+
+// startWithLogger is startWithListener with a logger for the broker. The server has its own in Options.
+func startWithLogger(
+	t testing.TB, fs vfs.FS, wrap func(net.Listener) net.Listener, log *slog.Logger, o Options, pairs ...string,
+) *testNode {
+	t.Helper()
 	cfg := config.New()
 	pairs = append([]string{"group.initial.rebalance.delay.ms=0", "chronik.journal.segment.bytes=4194304"}, pairs...)
 	for _, p := range pairs {
@@ -67,7 +75,6 @@ func startWithListener(
 			t.Fatal(err)
 		}
 	}
-	log := slog.New(slog.DiscardHandler)
 	b, err := broker.Open(t.Context(), broker.Options{
 		DataDir: "data", Config: cfg, FS: fs, Logger: log, Version: "test",
 	})

@@ -3,6 +3,8 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"net"
 	"slices"
 	"testing"
 	"time"
@@ -14,6 +16,8 @@ import (
 	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/coordinator/share"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/test/testenv"
 )
 
 const fewShareStates = "share.coordinator.state.topic.num.partitions=3"
@@ -88,6 +92,47 @@ func TestShareLocksResetAndUndelete(t *testing.T) {
 		t.Fatalf("undelete: code %d", code)
 	}
 	join("e").expect("[1-3/1]")
+}
+
+func TestShareListsOnlyRecordsInFlight(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, Options{}, fewShareStates)
+	m := &shareMember{p: n.dial(), group: "g", id: "a", topic: n.create("jobs", 1)}
+	m.p.produce("jobs", 0, "a", "b", "c", "d")
+	m.p.setShareStart("g", "jobs", 0)
+	expect := func(want ...share.Range) {
+		t.Helper()
+		testenv.Eventually(t, fmt.Sprint(want, " in flight"), func() bool {
+			list, _ := n.b.Shares().ListRecords(t.Context(), operation.ShareSelection{Group: "g"}, false)
+			return slices.EqualFunc(list.InFlight, want, func(got operation.ShareRange, want share.Range) bool {
+				return got.First == want.First && got.Last == want.Last
+			})
+		})
+	}
+	// The rest of the batch has never been delivered.
+	m.fetch(2, func(r *kmsg.ShareFetchRequest) { r.ShareAcquireMode, r.MaxWaitMillis = 1, 30_000 })
+	expect(share.Range{First: 0, Last: 1})
+	roundTrip[*kmsg.DeleteRecordsResponse](m.p, &kmsg.DeleteRecordsRequest{
+		Version: 2, TimeoutMillis: 30_000, Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "jobs", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 1}}},
+		},
+	})
+	expect(share.Range{First: 1, Last: 1})
+	m.p.setShareStart("g", "jobs", 3)
+	expect()
+}
+
+func TestShareWarnsAboutUnusableState(t *testing.T) {
+	t.Parallel()
+	log := &syncBuffer{}
+	n := startWithLogger(t, vfs.NewMem(1), func(l net.Listener) net.Listener { return l },
+		slog.New(slog.NewTextHandler(log, nil)), Options{}, fewShareStates)
+	id, p := n.create("jobs", 1), n.dial()
+	p.setShareStart("ahead", "jobs", 4)
+	for name, warning := range map[string]string{"ahead": "after the end of a partition", "lost": "has no state"} {
+		(&shareMember{p: p, group: name, id: "a", topic: id}).fetch(1, nil)
+		testenv.Eventually(t, "the warning for group "+name, func() bool { return log.has(warning) })
+	}
 }
 
 func TestShareStateSurvivesRestart(t *testing.T) {

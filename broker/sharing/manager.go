@@ -29,6 +29,8 @@ import (
 const (
 	// idleTime is how long an unused share partition stays in memory.
 	idleTime = time.Minute
+	// listTimeout limits how long ListRecords waits for share coordinators.
+	listTimeout = time.Second
 	// maxDiscards is how many ranges of discarded records a node remembers.
 	maxDiscards = 1000
 	// maxLogLines is how many lines about one group are logged in each interval of package loglimit.
@@ -145,8 +147,11 @@ func (m *Manager) Stats() Stats {
 
 // ListRecords implements operation.ShareRecords.
 func (m *Manager) ListRecords(
-	_ context.Context, which operation.ShareSelection, _ bool,
+	ctx context.Context, which operation.ShareSelection, _ bool,
 ) (list operation.ShareRecordList, _ error) {
+	// An unavailable share coordinator must not hold up the list.
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
 	image := m.meta.Image()
 	add := func(to *[]operation.ShareRange, key share.Key, offsets share.Range, r operation.ShareRange) {
 		if t := image.VisibleTopic(key.TopicID); t != nil && key.Group == which.Group {
@@ -156,7 +161,7 @@ func (m *Manager) ListRecords(
 	}
 	for _, p := range m.allPartitions() {
 		// The leadership may have moved since the share partition was last used.
-		if p.key.Group != which.Group || p.checkLeader() != nil {
+		if p.key.Group != which.Group || p.checkLeader() != nil || p.isReplaced(ctx) {
 			continue
 		}
 		for _, run := range p.runs() {
@@ -164,7 +169,8 @@ func (m *Manager) ListRecords(
 			if run.State == share.Acquired {
 				r.Time = time.Now().Add(time.Duration(run.Deadline-m.now()) * time.Millisecond).UTC()
 			}
-			if !run.State.IsFinished() {
+			run.First = max(run.First, p.log.LogStart())
+			if !run.State.IsFinished() && run.Count > 0 && run.Len() > 0 {
 				add(&list.InFlight, p.key, run.Range, r)
 			}
 		}

@@ -104,6 +104,10 @@ func (p *sharePartition) load() {
 		p.drop(p.callError(code))
 		return
 	}
+	if end := p.log.LogEnd(); state.Start > end || state.Truncate(end).Finished() < state.Finished() {
+		p.m.groupLog.Warn("a share group has finished offsets after the end of a partition, and will skip the records "+
+			"that are written there; reset its offsets", "group", p.key.Group, "partition", p.log.Name(), "end", end)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err == nil {
@@ -135,8 +139,11 @@ func (p *sharePartition) initialOffset() (int64, error) {
 func (p *sharePartition) callError(code group.Code) error {
 	switch int16(code) {
 	case kerr.InvalidRequest.Code:
+		p.m.groupLog.Warn("a share group has no state for a partition; if the state was lost, reset the group's offsets",
+			"group", p.key.Group, "partition", p.log.Name())
 		return node.Errorf(kerr.UnknownServerError, "share group %.100q has no state for %s; a member must join the "+
-			"group and be assigned the partition first", p.key.Group, p.log.Name())
+			"group and be assigned the partition first. If the state was lost, reset the group's offsets",
+			p.key.Group, p.log.Name())
 	case kerr.FencedLeaderEpoch.Code, kerr.FencedStateEpoch.Code, kerr.UnknownTopicOrPartition.Code:
 		return errReloading
 	}
@@ -168,6 +175,14 @@ func (p *sharePartition) startVerifying() {
 		}
 		p.wakeLocked()
 	}()
+}
+
+// isReplaced reports whether the stored state is known to have been reset or deleted since it was loaded.
+func (p *sharePartition) isReplaced(ctx context.Context) bool {
+	stored, code := p.m.call(ctx, share.Request{Operation: share.Describe, Key: p.key})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return code == group.None && p.state != nil && !stored.SameOrigin(p.state.State())
 }
 
 // checkLeader returns an error unless this node still leads the partition in the share partition's epoch.
