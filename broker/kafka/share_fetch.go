@@ -48,6 +48,18 @@ type shareEntry struct {
 	err   error
 }
 
+// shareScratch implements sharing.Buffers with the pools of a fetch.
+type shareScratch struct{ buffers fetcher }
+
+func (s *shareScratch) Alloc(n int) []byte { return s.buffers.alloc(n) }
+
+func (s *shareScratch) Free() {
+	for _, b := range s.buffers.pooled {
+		putFrame(b)
+	}
+	s.buffers.pooled = nil
+}
+
 func handleShareFetch(ca *call, body []byte) error {
 	req, err := parseRequest[*kmsg.ShareFetchRequest](ca, body)
 	if err != nil {
@@ -114,7 +126,7 @@ func (c *shareCall) respond(ca *call, out *output) (written func()) {
 	}
 	ca.recordErrors(errorsOf(resp))
 	ca.setThrottleTime(resp)
-	out.add(setFrameSize(resp.AppendTo(ca.appendHeader(make([]byte, 4, 512+size)))))
+	out.add(setFrameSize(resp.AppendTo(ca.appendHeader(c.held.alloc(512 + size)[:4]))))
 	return c.held.release
 }
 
@@ -210,7 +222,7 @@ func (c *shareCall) acquire() []sharing.Fetched {
 	held.maxBytes = min(int(q.MaxBytes), s.broker.Config().FetchMaxBytes(), maxShareFetchBytes)
 	held.minBytes = min(int(q.MinBytes), held.maxBytes)
 	held.limitToQuota()
-	f := &sharing.Fetch{Lookup: c.lookUp, Demand: share.Demand{
+	f := &sharing.Fetch{Lookup: c.lookUp, Alloc: held.alloc, Scratch: &shareScratch{}, Demand: share.Demand{
 		MaxRecords: int64(q.MaxRecords), BatchSize: int64(q.BatchSize), Strict: q.ShareAcquireMode == 1,
 	}}
 	c.session.Begin(f, c.epoch)

@@ -31,12 +31,23 @@ type Fetched struct {
 	p     *sharePartition
 }
 
+// Buffers allocates memory that is reused.
+type Buffers interface {
+	Alloc(n int) []byte
+	// Free ends the use of everything that Alloc has returned.
+	Free()
+}
+
 // Fetch is a fetch of a session. The caller repeats Pass until that is done or the time is up, and then calls Finish.
 type Fetch struct {
 	share.Demand
 	MinBytes, MaxBytes int
 	// Lookup returns the log of a partition, if this node leads it and the client may read it.
 	Lookup func(ident.TopicPartition) (serving.LeaderLog, error)
+	// Alloc allocates the records of the results.
+	Alloc func(n int) []byte
+	// Scratch allocates the buffers of reads.
+	Scratch Buffers
 	// Wake receives a value when another pass may find records.
 	Wake chan struct{}
 
@@ -172,7 +183,9 @@ func (f *Fetch) acquire(r *Fetched) {
 	}
 	p.reading.Lock()
 	defer p.reading.Unlock()
+	defer f.Scratch.Free()
 	for range maxRounds {
+		f.Scratch.Free()
 		offsets, limit, ok := f.wanted(p)
 		if !ok || f.MaxRecords <= 0 || f.bytes >= f.MaxBytes {
 			return
@@ -221,7 +234,9 @@ func (f *Fetch) read(p *sharePartition, offsets share.Range, limit int64) (x exc
 	for full := false; !full && next <= offsets.Last && next < limit; {
 		room := f.MaxBytes - f.bytes - size
 		want := min(int64(room), max(minReadBytes, int64(p.bytesPerOffset)*(offsets.Last-next+1)))
-		data, err := p.log.Read(partition.ReadRequest{Offset: next, UpTo: limit, MaxBytes: int(want), AtLeastOne: true})
+		data, err := p.log.Read(partition.ReadRequest{
+			Offset: next, UpTo: limit, MaxBytes: int(want), AtLeastOne: true, Alloc: f.Scratch.Alloc,
+		})
 		if err != nil && size == 0 {
 			return x, err
 		}
@@ -264,20 +279,23 @@ func (f *Fetch) read(p *sharePartition, offsets share.Range, limit int64) (x exc
 // collect adds the batches that have acquired records to a result.
 func (f *Fetch) collect(r *Fetched, read excerpt) {
 	var needed [][]byte
-	spans := r.Acquired
+	spans, size := r.Acquired, 0
 	for i, b := range read.batches {
 		for len(spans) > 0 && spans[0].Last < b.First {
 			spans = spans[1:]
 		}
 		if len(spans) > 0 && spans[0].First <= b.Last {
-			needed = append(needed, read.raw[i])
+			needed, size = append(needed, read.raw[i]), size+len(read.raw[i])
 		}
 	}
 	count := int64(0)
 	for _, span := range r.Acquired {
 		count += span.Len()
 	}
-	r.Records = slices.Concat(needed...)
+	r.Records = f.Alloc(size)[:0]
+	for _, raw := range needed {
+		r.Records = append(r.Records, raw...)
+	}
 	f.bytes, f.MaxRecords = f.bytes+len(r.Records), f.MaxRecords-count
 	r.p.log.CountFetched(int(count), len(r.Records))
 }
