@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/bench/profile"
 	"chronik.dev/chronik/bench/reassign"
 	"chronik.dev/chronik/bench/scale"
+	"chronik.dev/chronik/bench/share"
 	"chronik.dev/chronik/bench/tls"
 	"chronik.dev/chronik/bench/transactions"
 	"chronik.dev/chronik/bench/unauthenticated"
@@ -37,6 +38,7 @@ var subcommands = []struct {
 	{"reassign", reassign.Run, "measure the rate of a throttled reassignment, and produce latency during it"},
 	{"backup", backup.Run, "measure the cost and lag of an archive, and the speed of a restore"},
 	{"mirror", mirror.Run, "measure a link from Apache Kafka, and compare its first copy with MirrorMaker 2"},
+	{"share", share.Run, "compare the rate at which a share group accepts records with that of Apache Kafka"},
 	{"tls", tls.Run, "compare throughput with TLS and plaintext"},
 	{"transactions", transactions.Run, "measure the transaction rate of running brokers"},
 	{"unauthenticated", unauthenticated.Run, "measure the cost of connections that never authenticate"},
