@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Runs Kafka's console, verifiable and performance tools, and Pairs.java, against the broker at $1. Prints PASS or FAIL
-# and the name of each check.
+# and the name of each check. With $2, it runs only the checks whose names begin with that.
 set -u
+only=${2:-}
 b=$1 t=java-$RANDOM$RANDOM g=java-group-$RANDOM$RANDOM here=$(cd "$(dirname "$0")" && pwd)
 export TEST_KAFKA_JAVA_OPTS='-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xshare:auto'
 tool() { timeout 100 "$LAUNCHER" tool "$@" 2>&1; }
 check() { # check NAME COMMAND...
   local name=$1 out; shift
+  [[ $name == "$only"* ]] || return 0
   if out=$("$@" 2>&1); then echo "PASS $name"; else echo "FAIL $name: $(echo "$out" | tail -1 | head -c 300)"; fi
 }
 same() { [ "$1" = "$2" ] || { echo "got '$1', want '$2'"; return 1; }; }
@@ -85,6 +87,39 @@ consumer_perf() {
   has "$(tool consumer-perf --bootstrap-server "$b" --topic "$t-p" --num-records 100000 \
     --timeout 60000)" ", 1000(0[0-9]|[1-9][0-9])*[0-9]*, "
 }
+share_groups() { tool share-groups --bootstrap-server "$b" --timeout 60000 "$@"; }
+share_consume() {
+  tool console-share-consumer --bootstrap-server "$b" --topic "$t-s" --group "$g-s" --timeout-ms 60000 "$@"
+}
+share_configs() {
+  has "$(tool configs --bootstrap-server "$b" --alter --entity-type groups --entity-name "$g-s" \
+    --add-config share.auto.offset.reset=earliest)" "Completed updating"
+}
+share_console() {
+  seq 1 200 | tool console-producer --bootstrap-server "$b" --topic "$t-s" --command-property acks=all &&
+    same "$(share_consume --max-messages 200 | grep -E '^[0-9]+$' | sort -n | md5sum)" "$(seq 1 200 | md5sum)"
+}
+share_list() { has "$(share_groups --list --state)" "$g-s +Empty"; }
+share_offsets() { has "$(share_groups --describe --group "$g-s")" "$t-s +0 +$1 +$2"; } # START-OFFSET LAG
+share_state() { has "$(share_groups --describe --group "$g-s" --state --verbose)" "Empty +[0-9]+ +[0-9]+ +0"; }
+share_reset() {
+  has "$(share_groups --reset-offsets --group "$g-s" --topic "$t-s" --to-earliest --execute)" "$t-s +0 +0"
+}
+share_delivery() { # OPTION DELIVERY-COUNT
+  has "$(share_consume --max-messages 1 "$1" --formatter-property print.delivery=true)" "^Delivery:$2\s1$"
+}
+share_perf() {
+  has "$(tool share-consumer-perf --bootstrap-server "$b" --topic "$t-s" --group "$g-s" --num-records 199 \
+    --timeout 60000)" ", 199, [0-9]+$"
+}
+share_verifiable() {
+  local out; out=$(tool verifiable-share-consumer --bootstrap-server "$b" --topic "$t-s" --group-id "$g-sv" \
+    --max-messages 200 --offset-reset-strategy earliest --acknowledgement-mode sync)
+  same "$(grep '"name":"offsets_acknowledged".*"success":true' <<<"$out" |
+    awk -F'"count":' '{n += $2} END {print n}')" 200
+}
+share_delete_offsets() { has "$(share_groups --delete-offsets --group "$g-s" --topic "$t-s")" "$t-s +Successful"; }
+share_delete() { has "$(share_groups --delete --group "$g-s")" "was successful"; }
 e2e() {
   has "$(tool e2e-latency --bootstrap-server "$b" --topic "$t-e" --num-records 100 --producer-acks all \
     --record-size 128)" "Percentiles"
@@ -132,6 +167,19 @@ check verifiable-consumer verifiable_consumer
 check producer-perf producer_perf none
 check producer-perf/zstd producer_perf zstd
 check consumer-perf consumer_perf
+check share/configs share_configs
+check share/console share_console
+check share/list share_list
+check share/offsets share_offsets 200 0
+check share/state share_state
+check share/reset share_reset
+check share/release share_delivery --release 1
+check share/reject share_delivery --reject 2
+check share/lag share_offsets 1 199
+check share/perf share_perf
+check share/verifiable share_verifiable
+check share/delete-offsets share_delete_offsets
+check share/delete share_delete
 check e2e-latency e2e
 check client-compat compat
 check transactions/list transactions
