@@ -164,7 +164,7 @@ func (c *churn) check(ctx context.Context, p *program) error {
 		}
 		start, lowest, highest := starts[topic][0].Offset, c.trimConfirmed, c.trimRequested
 		if topic == retainedTopic {
-			lowest, highest = 0, max(0, int64(len(acked))-retainedBytes/(valueBytes+100))
+			lowest, highest = 0, c.firstRetained()
 		}
 		if start < lowest || start > highest {
 			errs = append(errs, fmt.Errorf("%s starts at offset %d, want %d to %d", topic, start, lowest, highest))
@@ -177,6 +177,23 @@ func (c *churn) check(ctx context.Context, p *program) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// firstRetained returns the offset of retainedTopic from which retention must keep all records.
+func (c *churn) firstRetained() int64 {
+	return max(0, int64(len(c.acked[retainedTopic]))-retainedBytes/(valueBytes+100))
+}
+
+// mustRemain reports whether no replica may have removed a record. The producer must be stopped.
+func (c *churn) mustRemain(r *kgo.Record) bool {
+	switch r.Topic {
+	case trimmedTopic:
+		return r.Offset >= c.trimRequested
+	case retainedTopic:
+		return r.Offset >= c.firstRetained()
+	default:
+		return r.Value != nil && c.table[string(r.Key)] == numberOf(r)
+	}
 }
 
 // administer moves replicas and deletes records until stop is called. If threeReplicas is set, every partition first

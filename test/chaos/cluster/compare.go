@@ -40,7 +40,7 @@ func (p *program) compareReplicas(ctx context.Context) error {
 	if p.churn != nil {
 		reading, cancel := context.WithTimeout(ctx, recoveryTimeout)
 		defer cancel()
-		if err := p.churn.check(reading, p); err != nil {
+		if err := errors.Join(p.churn.check(reading, p), p.finishShareGroup(ctx)); err != nil {
 			return err
 		}
 	}

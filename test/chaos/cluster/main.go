@@ -9,6 +9,8 @@
 // directories must pass verification. A failing run keeps the directories and prints the command that repeats the
 // round.
 //
+// With --pairs, a share group also runs. It must skip no record, and deliver none after a confirmed acceptance.
+//
 // Each round prints one line of JSON, in which silent_ms is the longest time that a partition acknowledged nothing. If
 // that exceeds 12 s, the nodes' goroutines, metrics and partition states are saved next to the directories.
 package main
@@ -198,6 +200,10 @@ func (p *program) printSummary() {
 		of := p.ackGaps[name]
 		fmt.Printf("cluster: %s: %d rounds, longest acknowledgement gap of a partition: median %d ms, p99 %d ms\n",
 			name, len(of), quantile(of, 50).Milliseconds(), quantile(of, 99).Milliseconds())
+	}
+	if p.share != nil {
+		fmt.Printf("cluster: share group: %d acceptances confirmed, 0 records lost, 0 delivered after a confirmed "+
+			"acceptance\n", p.share.Confirmed())
 	}
 	fmt.Printf("cluster: %d faults on %d nodes, %d records acknowledged, 0 lost, 0 invented, 0 duplicated, 0 "+
 		"reordered; %d commits, none regressed; %d comparisons of all replicas\n",

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"chronik.dev/chronik/test/harness/ledger"
 	"chronik.dev/chronik/test/harness/node"
 	"chronik.dev/chronik/test/testenv"
 )
@@ -100,7 +101,7 @@ func (p *program) initConfig() ([]byte, error) {
 	files, err := filepath.Glob(filepath.Join(o.dir, "node*", "chronik.properties"))
 	settings := node.SmallFiles
 	if o.pairs {
-		settings = slices.Concat(settings, churnSettings)
+		settings = slices.Concat(settings, churnSettings, ledger.ShareSettings)
 	}
 	if o.pairs || o.restoreTimes > 0 { // few partitions make a resync and a restore fast
 		settings = slices.Concat(settings,

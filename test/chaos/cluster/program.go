@@ -21,7 +21,7 @@ import (
 const (
 	topicName = "ledger"
 	groupName = "followers"
-	members   = 2 // members of the consumer group
+	members   = 2 // members of the consumer group, and of the share group for each partition
 
 	recoveryTimeout = 2 * time.Minute // how long an undisturbed cluster may take to become healthy
 	readTimeout     = 10 * time.Minute
@@ -46,10 +46,11 @@ type program struct {
 	consumer *ledger.GroupConsumer
 	copies   *ledger.Transfer
 	bursts   *ledger.Bursts
-	churn    *churn        // nil without --pairs
-	chain    *ledger.Chain // nil without --restores
-	timeline *timeline     // nil without --restore-times
-	loads    int           // the number of loads started so far
+	churn    *churn             // nil without --pairs
+	share    *ledger.ShareGroup // nil without --pairs
+	chain    *ledger.Chain      // nil without --restores
+	timeline *timeline          // nil without --restore-times
+	loads    int                // the number of loads started so far
 
 	ackGaps   map[string][]time.Duration // by fault
 	originals originals
@@ -100,6 +101,9 @@ func (p *program) start(ctx context.Context) error {
 	if p.options.pairs {
 		p.churn = &churn{}
 		if err := p.churn.createTopics(ctx, p.adm); err != nil {
+			return err
+		}
+		if err := p.configureShareGroup(ctx); err != nil {
 			return err
 		}
 	}
@@ -161,7 +165,7 @@ func (p *program) startWorkload() error {
 	p.copies.Start(p.options.workers)
 	p.bursts.Start(p.options.workers)
 	if p.churn != nil {
-		if err := p.churn.start(p.seeds); err != nil {
+		if err := errors.Join(p.churn.start(p.seeds), p.share.Start(members)); err != nil {
 			return err
 		}
 	}
@@ -176,7 +180,7 @@ func (p *program) startWorkload() error {
 	return errors.Join(p.load.Start(p.options.producers), p.consumer.Start(members))
 }
 
-// stopWorkload stops the producers and consumers. Every record must have received a response.
+// stopWorkload stops the clients other than the share group. Every record must have received a response.
 func (p *program) stopWorkload() error {
 	unanswered := p.load.Finish()
 	p.consumer.Stop()

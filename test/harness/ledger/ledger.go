@@ -6,7 +6,7 @@
 // its acknowledgement arrives. A read under load is compared with what was acknowledged before the read began.
 //
 // Create a Ledger with New, fill it with a Load, and call ReadBack for the Verdict. GroupConsumer, Transfer and Bursts
-// are workloads that verify committed offsets and transactions.
+// are workloads that verify committed offsets and transactions. ShareGroup verifies the deliveries of a share group.
 package ledger
 
 import (
