@@ -41,7 +41,8 @@ var (
 	testDuration   = regexp.MustCompile(`(?m)^(?:FAIL|ok)\s+\S+\s+([\d.]+s|\(cached\))`)
 	sourcePosition = regexp.MustCompile(`^[a-z_]+_test\.go:\d+:\s*`)
 	compileError   = regexp.MustCompile(`(?m)^\s*# chronik\.dev/|\[build failed\]`)
-	lostOrCorrupt  = regexp.MustCompile(`"(lost|invented)":[1-9]\d*|wal verify exits 3 after kill -9`)
+	lostOrCorrupt  = regexp.MustCompile(`"(lost|invented)":[1-9]\d*|wal verify exits 3 after kill -9|` +
+		`[1-9]\d* records were (lost without an|delivered after a confirmed) acceptance`)
 )
 
 // runCatcher runs the catcher and records the result in o.
