@@ -74,7 +74,8 @@ func damageFiles(rng *rand.Rand, dir string, may func(string) bool) (string, err
 	}
 	how := rng.IntN(4)
 	for _, f := range hit {
-		if err := damageFile(rng, f, how); err != nil {
+		// Earlier damage in the same round may have deleted the other copy.
+		if err := damageFile(rng, f, how); err != nil && (f == file || !errors.Is(err, fs.ErrNotExist)) {
 			return "", err
 		}
 	}
