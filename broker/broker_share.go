@@ -38,7 +38,8 @@ func (b *Broker) DescribeShareOffsets(
 	ctx context.Context, asked kmsg.DescribeShareGroupOffsetsRequestGroup,
 ) kmsg.DescribeShareGroupOffsetsResponseGroup {
 	result := kmsg.DescribeShareGroupOffsetsResponseGroup{GroupID: asked.GroupID}
-	if asked.Topics == nil {
+	listsOwn := asked.Topics == nil
+	if listsOwn {
 		topics, code := b.shareTopics(asked.GroupID)
 		for _, t := range topics {
 			asked.Topics = append(asked.Topics,
@@ -79,7 +80,9 @@ func (b *Broker) DescribeShareOffsets(
 			continue
 		}
 		p.StartOffset, p.LeaderEpoch = states[i].Start, states[i].LeaderEpoch
-		if backlog := measured[positions[i]].Report; backlog != nil && p.StartOffset != share.Unset {
+		// With a lost state, the whole log is lag. A lag without a start offset tells the commands of the loss.
+		hasLag := p.StartOffset != share.Unset || (listsOwn && isMissing(&states[i]))
+		if backlog := measured[positions[i]].Report; backlog != nil && hasLag {
 			// Records that retention has removed are no lag, although the start offset moves only with the next fetch.
 			remaining := states[i].Merge(backlog.GetLogStart(), nil)
 			p.Lag = max(0, backlog.GetHighWatermark()-remaining.Start-remaining.Finished())
@@ -87,6 +90,10 @@ func (b *Broker) DescribeShareOffsets(
 	}
 	return result
 }
+
+// isMissing reports whether a share coordinator has described a state that it does not have. If the group lists the
+// partition, the state was lost with records of __share_group_state.
+func isMissing(s *share.State) bool { return s.Start == share.Unset && s.CreateTime == 0 }
 
 // shareTopics returns the partitions for which a share group of this node has a state.
 func (b *Broker) shareTopics(name string) (topics []kmsg.AssignmentTopicPartition, _ group.Code) {
@@ -132,7 +139,7 @@ func (b *Broker) SharePositions(ctx context.Context, names []string) (map[string
 		if codes[i] == group.None {
 			p.State = &states[i]
 		}
-		if p.State == nil || p.State.Start != share.Unset {
+		if p.State == nil || p.State.Start != share.Unset || isMissing(p.State) {
 			all[r.Key.Group] = append(all[r.Key.Group], p)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/kafkatext"
@@ -33,15 +34,11 @@ func (a action) applied() advice.Step {
 	return a.step.Switch(a.apply)
 }
 
-func resetPartition(group, topic string, partition int32) advice.Step {
-	return advice.Command("group reset-offsets", group).Flag("--topic", topic+":"+itoa(partition))
-}
-
 // skipRecord moves a group to an absolute offset, so that repeating the action skips no second record.
 func skipRecord(group, topic string, partition int32, offset int64) action {
 	return action{
 		title: fmt.Sprintf("Skip offset %d of %s-%d in group %s", offset, topic, partition, group),
-		step:  resetPartition(group, topic, partition).Flag("--to", offset+1), apply: "--apply",
+		step:  lag.ResetStep(group, topic, partition).Flag("--to", offset+1), apply: "--apply",
 		skipped: &logread.Request{
 			Topic: topic, Partitions: []int32{partition}, From: session.PositionAtOffset(offset), Limit: pageRecords,
 			MaxBytes: previewBytes,
@@ -140,7 +137,7 @@ func (m *Model) groupActions() (all []action) {
 		}
 		all = append(all, action{
 			title: fmt.Sprintf("Reset the offset in %s-%d to a position or a time", p.Topic, p.Partition),
-			step:  resetPartition(m.group, p.Topic, p.Partition), apply: "--apply", needsPosition: true,
+			step:  lag.ResetStep(m.group, p.Topic, p.Partition), apply: "--apply", needsPosition: true,
 		})
 	}
 	return append(all, resetGroup(m.group))
@@ -182,7 +179,7 @@ func (b *browser) actions() []action {
 	}
 	return []action{{
 		title: fmt.Sprintf("Let group %s continue at offset %d of %s-%d", b.group, r.Offset, r.Topic, r.Partition),
-		step:  resetPartition(b.group, r.Topic, r.Partition).Flag("--to", r.Offset), apply: "--apply",
+		step:  lag.ResetStep(b.group, r.Topic, r.Partition).Flag("--to", r.Offset), apply: "--apply",
 	}}
 }
 

@@ -117,7 +117,7 @@ func lagCells(n int64, isUnknown bool, seconds, expirySeconds *float64) (records
 var causeLabels = map[lag.Kind]string{
 	lag.NoLeader: "no leader", lag.NoMembers: "no members", lag.Rebalancing: "rebalancing",
 	lag.OpenTransaction: "open transaction", lag.StalledPartition: "stalled", lag.SkewedPartition: "skewed",
-	lag.SlowConsumers: "too slow",
+	lag.SlowConsumers: "too slow", lag.StateLost: "state lost",
 }
 
 // lagStatus returns the cause of a group's lag or, without one, how the lag is changing.

@@ -84,7 +84,7 @@ func (g *Group) sample(now time.Time) *lag.Sample {
 		}
 	}
 	s := &lag.Sample{
-		Time: now, Group: g.Name, State: g.State, Members: len(g.Members),
+		Time: now, Group: g.Name, State: g.State, Members: len(g.Members), Share: g.GroupType == "share",
 		Partitions: make([]lag.Partition, 0, len(g.Partitions)),
 	}
 	for i := range g.Partitions {

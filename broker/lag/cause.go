@@ -16,6 +16,7 @@ type Sample struct {
 	Group      string
 	State      string // as in Kafka: Stable, Empty, PreparingRebalance and so on
 	Members    int
+	Share      bool // a share group, whose start offsets are the committed offsets
 	Partitions []Partition
 }
 
@@ -42,6 +43,7 @@ type Kind string
 // The kinds, in the order in which Diagnose considers them.
 const (
 	NoLeader         Kind = "no_leader"
+	StateLost        Kind = "state_lost"
 	NoMembers        Kind = "no_members"
 	Rebalancing      Kind = "rebalancing"
 	OpenTransaction  Kind = "open_transaction"
@@ -94,6 +96,11 @@ func Diagnose(now, earlier *Sample) *Cause {
 	if len(waiting) == 0 {
 		return nil
 	}
+	// A share partition that has not been fetched yet has no start offset either, but it has no lag.
+	if i := slices.IndexFunc(waiting, func(p *Partition) bool { return p.Committed < 0 && p.Lag > 0 }); i >= 0 &&
+		now.Share {
+		return stateLostCause(now, waiting[i])
+	}
 	changes := compare(now, earlier)
 	// A consumer that assigns itself partitions commits offsets without being a member.
 	if now.Members == 0 && !slices.ContainsFunc(changes, change.hasMoved) {
@@ -138,7 +145,10 @@ func hasStableOffsetMoved(changes []change, p *Partition) bool {
 }
 
 // change is a partition in two samples.
-type change struct{ before, now *Partition }
+type change struct {
+	before, now *Partition
+	share       bool
+}
 
 // compare pairs the partitions that are known in both samples.
 func compare(now, earlier *Sample) []change {
@@ -158,7 +168,7 @@ func compare(now, earlier *Sample) []change {
 	for i := range now.Partitions {
 		p := &now.Partitions[i]
 		if b := before[key{p.Topic, p.Partition}]; b != nil && !b.Unknown && !p.Unknown {
-			changes = append(changes, change{b, p})
+			changes = append(changes, change{b, p, now.Share})
 		}
 	}
 	return changes
@@ -166,6 +176,10 @@ func compare(now, earlier *Sample) []change {
 
 // consumed returns by how much the committed offset has advanced. The first commit counts from the log start.
 func (c change) consumed() int64 {
+	// A share group also finishes records after its start offset, and only its lag shows those.
+	if c.share {
+		return max(0, c.produced()+c.before.Lag-c.now.Lag)
+	}
 	if c.now.Committed == c.before.Committed {
 		return 0
 	}
@@ -204,7 +218,7 @@ func totals(changes []change) (consumed, produced int64) {
 func diagnoseProgress(now *Sample, changes []change, window time.Duration) *Cause {
 	committing := map[string]bool{} // the members that have committed
 	for _, c := range changes {
-		if c.hasMoved() && c.now.Member != "" {
+		if c.hasMoved() && c.now.Member != "" && !now.Share {
 			committing[c.now.Member] = true
 		}
 	}
@@ -226,9 +240,9 @@ func diagnoseProgress(now *Sample, changes []change, window time.Duration) *Caus
 	consumed, produced := totals(changes)
 	seconds := window.Seconds()
 	if len(stalled) > 0 && len(slow) == 0 && (keepingUp > 0 || window > commitInterval) {
-		return stalledCause(stalled, keepingUp > 0, seconds)
+		return stalledCause(now, stalled, keepingUp > 0, seconds)
 	}
-	if len(slow) == 1 && len(stalled) == 0 {
+	if len(slow) == 1 && len(stalled) == 0 && !now.Share {
 		if cause := skewedCause(slow[0], changes); cause != nil {
 			return cause
 		}
@@ -244,20 +258,35 @@ func diagnoseProgress(now *Sample, changes []change, window time.Duration) *Caus
 			fmt.Sprintf("unknown: %.0f s is too short to tell a stalled consumer from one that commits rarely", seconds),
 			watchCommand(now, "1m"))
 	case len(stalled) > 0:
-		return stalledCause(stalled, false, seconds)
+		return stalledCause(now, stalled, false, seconds)
 	}
 	return nil
 }
 
-func stalledCause(stalled []*Partition, othersKeepUp bool, seconds float64) *Cause {
+func stateLostCause(s *Sample, p *Partition) *Cause {
+	return newCause(StateLost,
+		fmt.Sprintf("the group has lost its state for %s, and receives none of its records", p.name()),
+		"stop its consumers and choose a start offset: "+ResetStep(s.Group, p.Topic, p.Partition).
+			Flag("--to", "beginning").String())
+}
+
+// ResetStep returns the command that resets a group's offset in one partition, without the new position.
+func ResetStep(group, topic string, partition int32) advice.Step {
+	return advice.Command("group reset-offsets", group).Flag("--topic", fmt.Sprintf("%s:%d", topic, partition))
+}
+
+func stalledCause(s *Sample, stalled []*Partition, othersKeepUp bool, seconds float64) *Cause {
 	p := slices.MaxFunc(stalled, compareBacklogs)
 	text := fmt.Sprintf("%s has not moved for %.0f s%s", p.name(), seconds, alsoFor(len(stalled)-1))
 	if othersKeepUp {
 		text += " while the others keep up"
 	}
-	if p.Holder != "" {
+	switch {
+	case s.Share: // any of the assigned members may hold the record
+		text += fmt.Sprintf("; its first unfinished record is at offset %d", p.FirstUnread)
+	case p.Holder != "":
 		text += fmt.Sprintf("; %s holds it at offset %d", p.Holder, p.FirstUnread)
-	} else {
+	default:
 		text += fmt.Sprintf("; it is at offset %d, and no member is assigned to it", p.FirstUnread)
 	}
 	cause := newCause(StalledPartition, text, consumeUnread(p, 1).String())
@@ -286,8 +315,12 @@ func skewedCause(p *Partition, changes []change) *Cause {
 		consumeUnread(p, 20).Flag("-o", "ndjson").Because("look for a frequent key").String())
 }
 
-// slowAdvice returns the next step for a slow group. More members help only while some have several partitions.
+// slowAdvice returns the next step for a slow group. More members help a consumer group only while some have
+// several partitions.
 func slowAdvice(s *Sample) string {
+	if s.Share {
+		return "add consumers, then: " + watchCommand(s, "10s")
+	}
 	if s.Members < len(s.Partitions) {
 		return fmt.Sprintf("add consumers (up to %d in all), then: %s", len(s.Partitions), watchCommand(s, "10s"))
 	}

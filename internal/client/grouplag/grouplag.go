@@ -48,7 +48,7 @@ func AddUnread(s *session.Session, g *groupstate.Group, earlier *lag.Sample, now
 
 // SampleOf returns a group in the form that package lag compares.
 func SampleOf(g *groupstate.Group, now time.Time) *lag.Sample {
-	sample := &lag.Sample{Time: now, Group: g.Group, State: g.State, Members: len(g.Members)}
+	sample := &lag.Sample{Time: now, Group: g.Group, State: g.State, Members: len(g.Members), Share: g.IsShare()}
 	if g.MembersUnknown {
 		sample.Members = 1 // the group is not empty
 	}

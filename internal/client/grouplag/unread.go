@@ -40,9 +40,9 @@ func findUnreadRecords(s *session.Session, g *groupstate.Group) []*unreadRecord 
 		if p.End == nil {
 			continue
 		}
-		// A share group without a start offset has no position to lag from.
-		hasPosition := p.Committed != nil || !g.IsShare()
-		if from := lag.FirstUnread(committed(p), *p.Start, *p.End); from < *p.End && hasPosition {
+		// A share group without lag has no start offset yet, or has finished all records after it.
+		mayLag := !g.IsShare() || *p.Lag > 0
+		if from := lag.FirstUnread(committed(p), *p.Start, *p.End); from < *p.End && mayLag {
 			searches, topics = append(searches, &unreadRecord{PartitionOffset: p, next: from}), append(topics, p.Topic)
 		} else {
 			p.FirstUnread = new(int64(-1))

@@ -106,6 +106,8 @@ type PartitionOffset struct {
 	members     int    // to which the partition is assigned
 	// Unknown means that the partition exists, but no leader has reported its offsets.
 	Unknown bool `json:"lag_unknown,omitempty"`
+	// StateLost means that a share group has lost its state for the partition, and receives nothing until a reset.
+	StateLost bool `json:"state_lost,omitempty"`
 
 	// Only `group describe` sets the remaining fields, which are null if unknown.
 	FirstUnread   *int64   `json:"first_unread_offset"` // -1 if there is no unread record
@@ -149,6 +151,9 @@ func (g *Group) topics(commits kadm.OffsetResponses) []string {
 			topics[c.Topic] = true
 		}
 	})
+	for p := range g.shareLags {
+		topics[p.Topic] = true
+	}
 	for _, m := range g.Members {
 		for _, p := range m.Assigned {
 			topics[p.Topic] = true
@@ -175,6 +180,11 @@ func (g *Group) addOffsets(commits kadm.OffsetResponses, logs LogOffsets) {
 			o.LeaderEpoch = c.LeaderEpoch
 		}
 	})
+	// A lag without a start offset is how chronik reports a lost state.
+	for p := range g.shareLags {
+		o := entryFor(p.Topic, p.Partition)
+		o.StateLost = o.Committed == nil
+	}
 	for _, m := range g.Members {
 		for _, p := range m.Assigned {
 			o := entryFor(p.Topic, p.Partition)
@@ -317,6 +327,8 @@ func (g *Group) addPartition(o *PartitionOffset) {
 		fallthrough
 	case o.End == nil:
 		o.Note = "the partition does not exist or has no leader"
+	case o.StateLost:
+		g.countAllAsLag(o, "the state is lost")
 	case o.Committed == nil && g.IsShare():
 		o.Lag, o.Note = new(int64(0)), "the first fetch sets the start offset"
 	case o.Committed == nil:

@@ -36,6 +36,14 @@ func (g *Group) CheckCommitsOffsets() error {
 	return nil
 }
 
+// FinishedAfterStart returns how many records a share group has finished after its start offset in a partition.
+func (o *PartitionOffset) FinishedAfterStart() int64 {
+	if o.Committed == nil || o.Start == nil || o.End == nil || o.Lag == nil {
+		return 0
+	}
+	return max(0, *o.End-max(*o.Committed, *o.Start)-*o.Lag)
+}
+
 // readShareGroup sets the members and the start offsets of a share group. What a broker does not report stays unknown.
 func (g *Group) readShareGroup(s *session.Session) {
 	g.offsetsErr = s.RetryCoordinator(func() error {

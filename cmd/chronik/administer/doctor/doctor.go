@@ -55,6 +55,7 @@ const (
 	recordsExpiring = "records_expiring"
 	recordsExpired  = "records_expired"
 	offsetsExpiring = "offsets_expiring"
+	shareStateLost  = "share_state_lost"
 )
 
 // maxShown is the number of warnings of one kind in the text output.

@@ -79,6 +79,10 @@ func groupWarnings(g *groupstate.Group, scope advice.Scope) (warnings []Warning)
 			soonest = p
 		}
 	}
+	if slices.ContainsFunc(g.Partitions, func(p groupstate.PartitionOffset) bool { return p.StateLost }) {
+		warn(shareStateLost, "share group %s has lost its state for a partition, and receives none of its records",
+			g.Group)
+	}
 	if expired > 0 {
 		warn(recordsExpired, "group %s has missed up to %s that were deleted before it read them", g.Group,
 			output.Pluralize(expired, "record"))

@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/logread"
 	"chronik.dev/chronik/internal/client/recordtext"
@@ -281,6 +282,12 @@ func (o *consumeOptions) resolveEnd(
 	return end, err
 }
 
+// resetStep returns the command that gives the group a new offset in a partition.
+func (o *consumeOptions) resetStep(s *session.Session, p groupstate.PartitionOffset) advice.Step {
+	return s.Advice.Command("group reset-offsets", o.group).
+		Flag("--topic", fmt.Sprintf("%s:%d", p.Topic, p.Partition)).Flag("--to", "OFFSET").Switch("--apply")
+}
+
 // applyCommittedOffsets moves the start position of each partition to the group's committed offset, if there is one.
 func (o *consumeOptions) applyCommittedOffsets(
 	s *session.Session, topic string, all map[int32]session.OffsetRange,
@@ -297,16 +304,18 @@ func (o *consumeOptions) applyCommittedOffsets(
 	}
 	o.share = g.IsShare()
 	for _, p := range g.Partitions {
+		if p.Topic == topic && p.StateLost {
+			return output.Refusedf("refused: share group %s has lost its state for %s-%d; choose a start offset: %s",
+				o.group, topic, p.Partition, o.resetStep(s, p))
+		}
 		b, ok := all[p.Partition]
 		if !ok || p.Topic != topic || p.Committed == nil {
 			continue
 		}
 		if p.IsPastEnd() {
-			reset := s.Advice.Command("group reset-offsets", o.group).
-				Flag("--topic", fmt.Sprintf("%s:%d", topic, p.Partition)).Flag("--to", "OFFSET").Switch("--apply")
 			return output.Refusedf("refused: group %s committed offset %d of %s-%d, which ends at %d: the log was "+
 				"truncated or restored to an older state, and the group would skip the records written since; "+
-				"reset its offset: %s", o.group, *p.Committed, topic, p.Partition, *p.End, reset)
+				"reset its offset: %s", o.group, *p.Committed, topic, p.Partition, *p.End, o.resetStep(s, p))
 		}
 		b.Offset = *p.Committed
 		all[p.Partition] = b

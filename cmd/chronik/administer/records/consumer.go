@@ -161,7 +161,11 @@ func (c *consumer) processFetches(ctx context.Context, client *kgo.Client, fetch
 		if strings.HasPrefix(e.Err.Error(), "encoded crc ") {
 			corrupt = append(corrupt, e.Partition)
 		} else if !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled) {
-			return c.session.RequestError(fmt.Sprintf("read %s-%d", e.Topic, e.Partition), e.Err,
+			action := fmt.Sprintf("read %s-%d", e.Topic, e.Partition)
+			if e.Topic == "" { // an error of the group belongs to no partition
+				action = "read " + c.topic
+			}
+			return c.session.RequestError(action, e.Err,
 				append(session.Needs(acl.Topic, acl.Read, c.topic),
 					session.Needs(acl.Group, acl.Read, c.o.group)...)...)
 		}
