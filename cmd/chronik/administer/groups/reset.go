@@ -144,7 +144,24 @@ func (o *resetOptions) run(a *output.App, cmd *cobra.Command, group string) erro
 	if err != nil {
 		return err
 	}
+	if count := countForgotten(g, moves); count > 0 {
+		fmt.Fprintf(a.Err, "warning: the reset also delivers up to %s again that the group has finished after its "+
+			"start offsets\n", output.Pluralize(count, "record"))
+	}
 	return runOffsetPlan(a, s, "group-reset-offsets", moves, o.apply, g)
+}
+
+// countForgotten returns at most how many finished records after the start offsets of a share group a reset makes
+// available again. Brokers report the number of these records, but not their offsets.
+func countForgotten(g *groupstate.Group, moves []*offsetChange) (count int64) {
+	finished := map[kafkatext.TopicPartition]int64{}
+	for _, p := range g.Partitions {
+		finished[kafkatext.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.FinishedAfterStart()
+	}
+	for _, m := range moves {
+		count += min(finished[kafkatext.TopicPartition{Topic: m.Topic, Partition: m.Partition}], max(0, m.End-m.To))
+	}
+	return count
 }
 
 // selectPartitions returns the partitions to reset, by topic. A nil slice means all partitions of the topic.
@@ -152,7 +169,7 @@ func (o *resetOptions) selectPartitions(s *session.Session, g *groupstate.Group)
 	wanted := map[string][]int32{}
 	if o.all {
 		for _, p := range g.Partitions {
-			if p.Committed != nil {
+			if p.Committed != nil || p.StateLost {
 				wanted[p.Topic] = append(wanted[p.Topic], p.Partition)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/client/groupstate"
 	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/client/session"
 )
@@ -83,10 +84,27 @@ func (o *groupOptions) run(a *output.App, s *session.Session, name string) error
 		return err
 	}
 	if !o.apply {
+		// The group may not exist. Any other error only leaves the current offsets unknown.
+		if g, err := groupstate.Describe(s, name); err == nil && g.IsShare() {
+			report.addStartOffsets(g)
+		}
 		report.Next = s.Advice.Command("undelete group", name).
 			Flag("--id", report.ID).OptionalFlag("--topic", o.topic).Switch("--apply").String()
 	}
 	return output.PrintDocument(a, "undelete-group", report, groupReport.print)
+}
+
+// addStartOffsets sets the current offsets of a share group, which its group coordinator does not have.
+func (r groupReport) addStartOffsets(g *groupstate.Group) {
+	starts := map[kafkatext.TopicPartition]*int64{}
+	for _, p := range g.Partitions {
+		starts[kafkatext.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.Committed
+	}
+	for i, o := range r.Offsets {
+		if !o.Skipped {
+			r.Offsets[i].Current = starts[kafkatext.TopicPartition{Topic: o.Topic, Partition: o.Partition}]
+		}
+	}
 }
 
 func (r groupReport) print(w io.Writer) error {
