@@ -318,9 +318,10 @@ func (o *Options) nextSteps(n *plannedNode, nodes []RunningNode, advertisedPeer 
 // missingReplicationSettings returns, as KEY=VALUE, the static settings that are too low for a cluster of three nodes.
 func missingReplicationSettings(c *config.Config) (missing []string) {
 	for key, factor := range map[string]int16{
-		"default.replication.factor":               c.DefaultReplicationFactor(),
-		"offsets.topic.replication.factor":         c.OffsetsTopicReplicationFactor(),
-		"transaction.state.log.replication.factor": c.TransactionTopicReplicationFactor(),
+		"default.replication.factor":                       c.DefaultReplicationFactor(),
+		"offsets.topic.replication.factor":                 c.OffsetsTopicReplicationFactor(),
+		"transaction.state.log.replication.factor":         c.TransactionTopicReplicationFactor(),
+		"share.coordinator.state.topic.replication.factor": c.ShareTopicReplicationFactor(),
 	} {
 		if factor < defaultNodes {
 			missing = append(missing, fmt.Sprintf("%s=%d", key, defaultNodes))
