@@ -46,6 +46,9 @@ func (g *Groups) Apply(batches []byte) error {
 	})
 }
 
+// CountShareGroups returns the number of share groups.
+func (g *Groups) CountShareGroups() int { return len(g.shares) }
+
 func (g *Groups) applyRecord(h *batch.Header, key group.Key, r batch.Record) {
 	switch {
 	case key.Kind == group.OffsetKey && r.Value == nil:

@@ -204,7 +204,7 @@ func (r *rehearsalResult) readBack(ctx context.Context, a *output.App, node *bro
 					return groups.Apply(raw)
 				}
 				return batch.Records(raw, maxDecompressedBytes, func(record batch.Record) error {
-					if !h.IsControl() && record.Offset >= p.Start {
+					if !t.Internal && !h.IsControl() && record.Offset >= p.Start {
 						r.Records++
 					}
 					return nil
@@ -217,7 +217,7 @@ func (r *rehearsalResult) readBack(ctx context.Context, a *output.App, node *bro
 			for _, offset := range groups.Offsets(nil) {
 				names[offset.Group] = true
 			}
-			r.Groups += len(names)
+			r.Groups += len(names) + groups.CountShareGroups()
 		}
 	}
 	return nil
