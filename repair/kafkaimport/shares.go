@@ -49,6 +49,10 @@ func (im *importer) importShareStates(topic *metadata.Topic) error {
 	for _, key := range states.SortedKeys() {
 		if end, exists := ends[key.TopicPartition]; exists {
 			state := states[key].Truncate(end)
+			if state.Start != share.Unset {
+				// Kafka may store a start offset before finished records, whose age would then count as lag.
+				state = share.NewPartition(state).State()
+			}
 			// Kafka's leaders must not fence those of the new cluster.
 			state.LeaderEpoch = 0
 			index := coordinator.PartitionFor(key.CoordinatorKey(), int32(len(topic.Partitions)))
