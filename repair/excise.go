@@ -220,10 +220,18 @@ func (d *Draft) warnOlderValues(l *closedLog) {
 			d.AddSummary("%s: if that state is a commit in progress, the coordinator repeats it, which without "+
 				"KIP-890 also commits the producer's next transaction", l.name())
 		}
+	case l.id.Topic == metadata.ShareStateTopic:
+		d.warnLostShareStates(l.name())
 	case l.Compacted:
 		d.AddSummary("%s is compacted: a key that loses its last value or its tombstone may show an older value again",
 			l.name())
 	}
+}
+
+// warnLostShareStates explains what the loss of records means in a partition of __share_group_state.
+func (d *Draft) warnLostShareStates(name string) {
+	d.AddSummary("%s: a share group that loses its last state receives accepted records again, and one that loses all "+
+		"states of a partition needs its offsets reset", name)
 }
 
 func (d *Draft) describeTxn(l *closedLog, t *salvage.Txn) {

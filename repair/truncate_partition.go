@@ -85,6 +85,9 @@ func TruncatePartition(d *Draft, topic string, number int32, offset int64) error
 		}
 	}
 	d.AddSummary("%s is truncated to log end offset %d; it had the offsets [%d, %d)", name, newEnd, start, end)
+	if topic == metadata.ShareStateTopic {
+		d.warnLostShareStates(name)
+	}
 	if newEnd < offset {
 		d.AddSummary("offset %d is inside a batch, so the whole batch is removed", offset)
 	}
