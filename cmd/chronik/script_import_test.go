@@ -9,7 +9,14 @@ import (
 
 // cmdKafkaCluster unpacks what `test/kafka/fixtures --cluster` has written.
 func cmdKafkaCluster(ts *testscript.TestScript, _ bool, _ []string) {
-	archive, err := zip.OpenReader("../../testdata/kafka-cluster.zip")
+	cmdUnpack(ts, false, []string{"kafka-cluster.zip"})
+}
+
+func cmdUnpack(ts *testscript.TestScript, _ bool, args []string) {
+	if len(args) != 1 {
+		ts.Fatalf("usage: unpack FILE")
+	}
+	archive, err := zip.OpenReader("../../testdata/" + args[0])
 	ts.Check(err)
 	defer archive.Close()
 	ts.Check(os.CopyFS(ts.MkAbs("."), archive))

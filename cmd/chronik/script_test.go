@@ -107,6 +107,8 @@ func skipLongTest(t *testing.T) {
 //	appears PATTERN      waits for a file
 //	disk DIR MIB         mounts a tmpfs of that size on DIR until the script ends; requires [tmpfs]
 //	fill DIR             writes DIR/filler until the disk is full
+//	unpack FILE          extracts a ZIP file of the repository's testdata
+//	acknowledge ARGS...  acquires and acknowledges records in a share group; see cmdAcknowledge
 //	get PATH CODE TEXT   expects status CODE and a body that contains TEXT from the admin endpoint
 //
 // The race detector makes every process start slowly, so under it only the scripts run in which a node does
@@ -140,7 +142,8 @@ func scriptParams(dir string) testscript.Params {
 			"snap-tree": cmdSnapTree, "same-tree": cmdSameTree,
 			"plan": cmdPlan, "newest": cmdNewest, "overlap": cmdOverlap, "appears": cmdAppears, "hollow": cmdHollow,
 			"disk": cmdDisk, "fill": cmdFill, "heal": cmdHeal, "healed": cmdHealed, "balance": cmdBalance,
-			"half": cmdHalf, "capture": cmdCapture, "kafka-cluster": cmdKafkaCluster,
+			"half": cmdHalf, "capture": cmdCapture, "kafka-cluster": cmdKafkaCluster, "unpack": cmdUnpack,
+			"acknowledge": cmdAcknowledge,
 		},
 	}
 	maps.Copy(p.Cmds, memberCmds())
