@@ -116,9 +116,13 @@ func TestKillsOnBothSides(t *testing.T) {
 	transactional := f.source.create("transactional", partitions)
 	f.start("--forward-writes")
 	f.awaitReady()
-	directLedger, stopDirect := f.source.load(direct, partitions)
-	forwardedLedger, stopForwarded := f.ours.load(forwarded, partitions)
-	bursts := &ledger.Bursts{Seeds: f.source.Seeds, Topic: transactional, Partitions: partitions, Name: "bursts"}
+	// The producers are paced, because a broker of Kafka takes minutes to start if they use all of the CPU time.
+	const pause = 150 * time.Millisecond
+	directLedger, stopDirect := f.source.loadEvery(pause, direct, partitions)
+	forwardedLedger, stopForwarded := f.ours.loadEvery(pause, forwarded, partitions)
+	bursts := &ledger.Bursts{
+		Seeds: f.source.Seeds, Topic: transactional, Partitions: partitions, Name: "bursts", OpenFor: 3 * pause,
+	}
 	bursts.Start(1)
 	f.Cleanup(bursts.Stop)
 
@@ -135,9 +139,7 @@ func TestKillsOnBothSides(t *testing.T) {
 			ours += f.injectFault(rng)
 		}()
 		f.await("the ISRs of the source", func() error { return f.source.checkISRs(3) })
-		if theirs%5 == 4 {
-			t.Logf("%d kills of Kafka and %d of chronik", theirs+1, ours)
-		}
+		t.Logf("%d kills of Kafka and %d of chronik", theirs+1, ours)
 	}
 	f.awaitAcks(20, directLedger, forwardedLedger)
 	stopDirect()

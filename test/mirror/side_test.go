@@ -280,9 +280,12 @@ func (f *fixture) awaitAcks(count int, ledgers ...*ledger.Ledger) {
 
 // load starts two producers that retry without end, and returns their ledger and the function that stops them.
 func (s side) load(topic string, partitions int32) (l *ledger.Ledger, stop func()) {
-	load := &ledger.Load{
-		Ledger: ledger.New(), Seeds: s.Seeds, Topic: topic, Partitions: partitions, Pause: 20 * time.Millisecond,
-	}
+	return s.loadEvery(20*time.Millisecond, topic, partitions)
+}
+
+// loadEvery is load with the given pause between two records of a producer.
+func (s side) loadEvery(pause time.Duration, topic string, partitions int32) (l *ledger.Ledger, stop func()) {
+	load := &ledger.Load{Ledger: ledger.New(), Seeds: s.Seeds, Topic: topic, Partitions: partitions, Pause: pause}
 	s.f.must(load.Start(2))
 	stopped := false
 	stop = func() {

@@ -21,6 +21,8 @@ type Bursts struct {
 	Topic      string
 	Partitions int32
 	Name       string // distinguishes these producers from others of the topic; must not contain a colon
+	// OpenFor is how long each transaction stays open after its records, which limits the rate.
+	OpenFor time.Duration
 
 	cancel    context.CancelFunc
 	workers   sync.WaitGroup
@@ -75,6 +77,7 @@ func (b *Bursts) runProducer(ctx context.Context, worker int, name string) error
 		if err := cl.ProduceSync(context.Background(), all...).FirstErr(); err != nil || rand.IntN(4) == 0 {
 			verdict = kgo.TryAbort
 		}
+		time.Sleep(b.OpenFor)
 		patient, cancel := context.WithTimeout(context.Background(), time.Minute)
 		err := cl.EndTransaction(patient, verdict)
 		cancel()
