@@ -18,8 +18,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/test/harness/node"
 	"chronik.dev/chronik/test/testenv"
@@ -178,8 +178,7 @@ func (c *Cluster) Start() error {
 }
 
 func (b *Broker) awaitBrokers(count int) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Listen), kgo.RequestRetries(0),
-		kgo.MetadataMinAge(10*time.Millisecond))
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Listen), kgo.RequestRetries(0))
 	if err != nil {
 		return err
 	}
@@ -187,7 +186,9 @@ func (b *Broker) awaitBrokers(count int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	for {
-		listed, err := kadm.NewClient(client).BrokerMetadata(ctx)
+		// The request bypasses the client's cache, which would keep the brokers of the first response.
+		request := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}
+		listed, err := request.RequestWith(ctx, client.SeedBrokers()[0])
 		if err == nil && len(listed.Brokers) == count {
 			return nil
 		}
