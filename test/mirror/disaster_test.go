@@ -20,6 +20,8 @@ import (
 var (
 	kills = flag.Int("mirror.kills", 10, "the number of processes that TestKillsOnBothSides kills")
 	seed  = flag.Uint64("mirror.seed", 1, "the seed of its faults")
+	// A broker of Kafka takes far longer to start than a node, so a higher value shortens a run on a slow machine.
+	faults = flag.Int("mirror.faults", 1, "the number of its faults on our side while one broker of Kafka is down")
 )
 
 // TestRestoreFromStandbyArchive loses all disks of Kafka and of the standby, and restores the standby's archive to a
@@ -109,7 +111,7 @@ func (f *fixture) checkGroupContinues(group, topic string, atLeast int64) {
 func TestKillsOnBothSides(t *testing.T) {
 	const partitions = 6
 	f := withOwnKafka(t, kafka.Options{Brokers: 3, Settings: []string{
-		"broker.session.timeout.ms=4000", "broker.heartbeat.interval.ms=500",
+		"log.cleaner.backoff.ms=15000",
 		"leader.imbalance.check.interval.seconds=5",
 	}}, 3)
 	direct, forwarded := f.source.create("direct", partitions), f.source.create("forwarded", partitions)
@@ -132,6 +134,10 @@ func TestKillsOnBothSides(t *testing.T) {
 		f.awaitAcks(20, directLedger, forwardedLedger)
 		f.kafka.Brokers[rng.IntN(3)].Kill()
 		ours += f.injectFault(rng)
+		for range *faults - 1 {
+			f.awaitAcks(5, directLedger, forwardedLedger)
+			ours += f.injectFault(rng)
+		}
 		started := make(chan error, 1)
 		go func() { started <- f.kafka.Start() }()
 		func() {
