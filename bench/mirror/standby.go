@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
+
+	"chronik.dev/chronik/test/harness/link"
 )
 
 const (
@@ -27,7 +29,7 @@ func (b *benchmark) measureStandby() error {
 	began, duration := time.Now(), warmup+time.Duration(b.secs)*time.Second
 	ctx, cancel := context.WithTimeout(b.ctx, duration)
 	defer cancel()
-	var lags, ages []time.Duration
+	var lags, sourceLags, ages []time.Duration
 	var took time.Duration
 	var all errgroup.Group
 	all.Go(func() error {
@@ -35,7 +37,12 @@ func (b *benchmark) measureStandby() error {
 		return b.produce(b.rate*recordsPerMB*int(duration.Seconds()), b.rate*recordsPerMB)
 	})
 	all.Go(func() (err error) {
-		lags, err = b.watchRecords(ctx, began.Add(warmup))
+		lags, err = watchRecords(ctx, b.ours, began.Add(warmup))
+		return err
+	})
+	// A consumer on the source shows how much of the delay arises before the link can fetch a record.
+	all.Go(func() (err error) {
+		sourceLags, err = watchRecords(ctx, b.source, began.Add(warmup))
 		return err
 	})
 	all.Go(func() error {
@@ -44,11 +51,12 @@ func (b *benchmark) measureStandby() error {
 	})
 	time.Sleep(warmup)
 	ages = b.watchOffsets(ctx)
-	if err := all.Wait(); err != nil || len(lags) == 0 || len(ages) == 0 {
+	if err := all.Wait(); err != nil || len(lags) == 0 || len(sourceLags) == 0 || len(ages) == 0 {
 		return errors.Join(err, fmt.Errorf("%d samples of records and %d of offsets", len(lags), len(ages)))
 	}
 	fmt.Printf("standby at %.1f MB/s: from the producer to a consumer here: %s; age of group offsets: %s\n",
 		float64(b.rate)*duration.Seconds()/took.Seconds(), summarize(lags), summarize(ages))
+	fmt.Printf("standby: from the producer to a consumer on the source: %s\n", summarize(sourceLags))
 
 	b.kafka.Kill()
 	began = time.Now()
@@ -67,9 +75,9 @@ func (b *benchmark) measureStandby() error {
 	return nil
 }
 
-// watchRecords consumes one partition here, and returns the age of each record at its arrival.
-func (b *benchmark) watchRecords(ctx context.Context, from time.Time) (lags []time.Duration, err error) {
-	client, err := b.ours.NewClient(kgo.ConsumePartitions(
+// watchRecords consumes one partition of a side, and returns the age of each record at its arrival.
+func watchRecords(ctx context.Context, side *link.Side, from time.Time) (lags []time.Duration, err error) {
+	client, err := side.NewClient(kgo.ConsumePartitions(
 		map[string]map[int32]kgo.Offset{loadTopic: {0: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		return nil, err
