@@ -178,7 +178,8 @@ func newBroker(o Options, dir *datadir.Dir, archiveStore store.Store, started ti
 	b.shares = sharing.New(p, b.coordinators, b)
 	b.mirror = mirror.New(p, mirror.Options{
 		Leaders: b.leaders, Coordinators: b.coordinators, ObserveAppend: b.registrar.ObserveAppend,
-		EnsureOffsetsTopic: func(ctx context.Context) error { return b.EnsureOffsetsTopic(ctx) },
+		EnsureOffsetsTopic:   func(ctx context.Context) error { return b.EnsureOffsetsTopic(ctx) },
+		DescribeShareOffsets: b.DescribeShareOffsets,
 	})
 	b.cleaner = cleaner.New(p, b.clock, b.txns, b.mirror.CompactionLimit)
 	b.monitor = cleaner.NewMonitor(p, b.leaders, b.clock, b.txns)

@@ -129,6 +129,10 @@ func (b *Broker) DeleteRecords(ctx context.Context, l serving.LeaderLog, upTo in
 	if upTo == -1 {
 		upTo = l.HighWatermark()
 	}
+	if err := b.mirror.CheckDeletion(l.Log, upTo); err != nil {
+		done(-1, err)
+		return
+	}
 	// With other replicas, the result depends on followers that may never respond, so the wait needs a timeout.
 	if deadline, ok := ctx.Deadline(); ok && l.Replicated {
 		done = serving.WithReplicationTimeout(time.Until(deadline), -1, done)

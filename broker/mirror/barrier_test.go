@@ -1,9 +1,11 @@
 package mirror
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -30,5 +32,22 @@ func TestBarrier(t *testing.T) {
 		if isPassed != step.isPassed || (len(leftOut) > 0) != step.isLeftOut {
 			t.Errorf("%s: passed %v, left out %v", step.name, isPassed, leftOut)
 		}
+	}
+}
+
+func TestOffsetsAreCappedInPartitionsThatAreLeftOut(t *testing.T) {
+	at := func(index int32, offset int64) group.SavedOffset {
+		return group.SavedOffset{Partition: group.Partition{Index: index}, Offset: group.Offset{Offset: offset}}
+	}
+	behind, unknown := ident.TopicPartition{Partition: 1}, ident.TopicPartition{Partition: 2}
+	fast := &groupSnapshot{offsets: []group.SavedOffset{at(0, 50), at(1, 50), at(2, 50)}}
+	slow := &groupSnapshot{offsets: []group.SavedOffset{at(1, 20)}}
+	capOffsets(&snapshot{groups: map[string]*groupSnapshot{"fast": fast, "slow": slow}},
+		[]ident.TopicPartition{behind, unknown}, map[ident.TopicPartition]position{behind: {Committed: 30}})
+	if !slices.Equal(fast.offsets, []group.SavedOffset{at(0, 50), at(1, 30)}) || fast.obstacle == "" {
+		t.Errorf("the group that is ahead of the copy is %+v", fast)
+	}
+	if !slices.Equal(slow.offsets, []group.SavedOffset{at(1, 20)}) || slow.obstacle != "" {
+		t.Errorf("the group that is within the copy is %+v", slow)
 	}
 }

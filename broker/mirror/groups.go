@@ -202,7 +202,11 @@ func (m *Mirror) localOffsets(ctx context.Context, image *metadata.Image, name s
 	if err != nil {
 		return groupOffsets{err: err}
 	}
-	result := parseOffsets(&resp.Groups[0])
+	return linkedOffsets(image, parseOffsets(&resp.Groups[0]))
+}
+
+// linkedOffsets removes the offsets that are not in topics of the link.
+func linkedOffsets(image *metadata.Image, result groupOffsets) groupOffsets {
 	result.offsets = slices.DeleteFunc(result.offsets, func(o group.SavedOffset) bool {
 		t := image.Topics[o.Topic]
 		return t == nil || !t.Mirror.CopiesOffsets()

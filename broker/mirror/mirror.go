@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"google.golang.org/protobuf/proto"
 
 	"chronik.dev/chronik/broker/cluster/serving"
@@ -30,6 +31,10 @@ type Options struct {
 	// ObserveAppend is told the result of each append, as for the appends of clients.
 	ObserveAppend      func(error)
 	EnsureOffsetsTopic func(context.Context) error
+	// DescribeShareOffsets returns the start offsets of a share group that this node coordinates.
+	DescribeShareOffsets func(
+		context.Context, kmsg.DescribeShareGroupOffsetsRequestGroup,
+	) kmsg.DescribeShareGroupOffsetsResponseGroup
 }
 
 // Mirror is one node's part of the link. Without a link it has no timer and no connection. Its methods are safe for

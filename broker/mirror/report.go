@@ -60,6 +60,8 @@ type report struct {
 	// on the source.
 	Running, Returned []string `json:",omitempty"`
 	OpenTransactions  int      `json:",omitempty"` // of this node's coordinator, after abortTask
+	// Unreturned are the moved share groups, if the source has no share groups.
+	Unreturned []string `json:",omitempty"`
 }
 
 // partitionReport is a leader's view of a partition. The lag is that of the write-back in a topic that has one.

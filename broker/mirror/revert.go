@@ -44,6 +44,10 @@ func (m *Mirror) Revert(ctx context.Context, _ struct{}, apply bool) (operation.
 	}
 	for _, r := range a.reports {
 		result.Groups = append(result.Groups, r.Returned...)
+		for _, name := range r.Unreturned {
+			result.Notes = append(result.Notes, fmt.Sprintf("the start offsets of share group %.200q stay here, "+
+				"because share groups are not enabled on the source", name))
+		}
 	}
 	slices.Sort(result.Groups)
 	result.Notes = append(result.Notes, describeUnreturned(a.image)...)
@@ -216,9 +220,22 @@ func (w *worker) listMovedGroups(ctx context.Context, r *report, commits bool) e
 		if !w.gate.hasMoved(image.Link, g.Group) {
 			continue
 		}
-		local := w.localOffsets(ctx, image, g.Group)
+		read, commit, isShare := w.localOffsets, w.source.commitOffsets, g.ProtocolType == "share"
+		if isShare {
+			read, commit = w.localStartOffsets, w.source.alterStartOffsets
+		}
+		local := read(ctx, image, g.Group)
 		if local.err == nil && len(local.offsets) == 0 && !local.isUnstable {
 			continue
+		}
+		// A group that the source has listed as a share group needs no check.
+		if isShare && !w.isShareOnSource(g.Group) {
+			if isEnabled, err := w.source.hasShareGroups(ctx); err != nil {
+				return fmt.Errorf("group %.200q: %w", g.Group, err)
+			} else if !isEnabled {
+				r.Unreturned = append(r.Unreturned, g.Group)
+				continue
+			}
 		}
 		r.Returned = append(r.Returned, g.Group)
 		isRunning := g.GroupState != "Empty"
@@ -230,7 +247,7 @@ func (w *worker) listMovedGroups(ctx context.Context, r *report, commits bool) e
 		case isRunning || local.isUnstable:
 			err = errors.New("it is still running here")
 		default:
-			err = w.source.commitOffsets(ctx, g.Group, local.offsets)
+			err = commit(ctx, g.Group, local.offsets)
 		}
 		if err != nil {
 			return fmt.Errorf("group %.200q: %w", g.Group, err)

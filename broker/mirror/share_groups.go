@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,7 +17,7 @@ import (
 // Kafka's protocol does not give clients the rest of its state.
 
 // shareGroupLimits says what share groups lose. The argument names them.
-const shareGroupLimits = "only the start offsets of share groups carry over, and a revert does not return them; " +
+const shareGroupLimits = "only the start offsets of share groups carry over; " +
 	"records that were finished after a start offset are delivered again: %s"
 
 // addStartOffsets adds the start offsets of the snapshot's share groups on the source to fetched.
@@ -74,4 +75,60 @@ func (c *offsetCopier) copyGroup(name string, g *groupSnapshot, hasMoved func() 
 	default:
 		groups.CopyStartOffsets(name, g.offsets, hasMoved, done)
 	}
+}
+
+// localStartOffsets is localOffsets for a share group.
+func (m *Mirror) localStartOffsets(ctx context.Context, image *metadata.Image, name string) groupOffsets {
+	described := m.opts.DescribeShareOffsets(ctx, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name})
+	return linkedOffsets(image, parseStartOffsets(&described))
+}
+
+// hasShareGroups reports whether share groups are enabled on the source.
+func (s *source) hasShareGroups(ctx context.Context) (bool, error) {
+	if !s.current().isUsable() {
+		return false, errors.New("the source cannot be read")
+	}
+	resp, err := s.clients.Load().requestVersions(ctx)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
+		return f.Name == metadata.ShareVersion && f.MaxVersionLevel > 0
+	}), kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// alterStartOffsets is commitOffsets for a share group.
+func (s *source) alterStartOffsets(ctx context.Context, name string, offsets []group.SavedOffset) error {
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: name}
+	for _, o := range offsets {
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != o.Topic {
+			req.Topics = append(req.Topics, kmsg.AlterShareGroupOffsetsRequestTopic{Topic: o.Topic})
+		}
+		topic := &req.Topics[len(req.Topics)-1]
+		topic.Partitions = append(topic.Partitions,
+			kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: o.Index, StartOffset: o.Offset.Offset})
+	}
+	resp, err := req.RequestWith(ctx, s.admin())
+	switch {
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return &deniedError{"Read on the group"}
+	case err != nil:
+		return err
+	case resp.ErrorCode == kerr.NonEmptyGroup.Code:
+		return errors.New("it has members on the source")
+	}
+	err = codeError(resp.ErrorCode, "Read on the group")
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			err = cmp.Or(err, codeError(p.ErrorCode, "Read on topic "+t.Topic))
+		}
+	}
+	return err
+}
+
+// isShareOnSource reports whether the last snapshot has found a share group of this name on the source.
+func (w *worker) isShareOnSource(name string) bool {
+	w.offsets.mu.Lock()
+	defer w.offsets.mu.Unlock()
+	return w.offsets.groups[name].IsShare
 }

@@ -304,11 +304,15 @@ func newView(resp *kmsg.MetadataResponse) *view {
 	return v
 }
 
-// checkVersions rejects a source that is too old, and finds out whether it is chronik.
-func (s *source) checkVersions(ctx context.Context, c *clients) error {
+func (c *clients) requestVersions(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = operation.ClientSoftware, "mirror"
-	resp, err := req.RequestWith(ctx, c.admin)
+	return req.RequestWith(ctx, c.admin)
+}
+
+// checkVersions rejects a source that is too old, and finds out whether it is chronik.
+func (s *source) checkVersions(ctx context.Context, c *clients) error {
+	resp, err := c.requestVersions(ctx)
 	if err != nil {
 		return s.explain(c, splitAddresses(s.address)[0], err)
 	}

@@ -40,6 +40,9 @@ func (m *Mirror) Start(ctx context.Context, change operation.MirrorChange, apply
 		return result, node.Errorf(kerr.InvalidConfig, "%v", err)
 	}
 	result.Existed = image.Link != nil
+	if count := countWrittenBack(image); count > 0 {
+		plan.note("the write-back of %s continues", humanize.Count(count, "promoted topic"))
+	}
 	m.estimate(ctx, s, plan, &result, !apply)
 	command := link.Settings()
 	for _, t := range plan.adoptable {
@@ -60,6 +63,15 @@ func (m *Mirror) Start(ctx context.Context, change operation.MirrorChange, apply
 	}
 	result.Notes, result.Problems = append([]string{}, plan.notes...), abridge(plan.problems)
 	return result, nil
+}
+
+func countWrittenBack(image *metadata.Image) (count int) {
+	for _, t := range image.LinkedTopics() {
+		if t.Mirror.In(metadata.WritingBack, metadata.Reverting) {
+			count++
+		}
+	}
+	return count
 }
 
 // changedLink returns the link as it is after a change. current may be nil.
@@ -164,6 +176,10 @@ func (m *Mirror) examine(
 		if link.Groups.Matches(name) {
 			result.GroupCount++
 		}
+	}
+	if result.GroupCount == 0 && len(groups) > 0 {
+		plan.note("none of the source's %s matches --groups, which is a regular expression for whole names, such as "+
+			"'audit|billing-.*'", humanize.Count(len(groups), "group"))
 	}
 	if access.hasAuthorizer {
 		plan.note("super.users, allow.everyone.if.no.acl.found and the mapping of principals are settings of the " +

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
@@ -225,12 +227,8 @@ func (w *worker) completeWriteBack(o *outgoing, h *batch.Header) {
 		next = h.LastOffset() + 1
 		w.writtenBackBytes.Add(int64(len(o.raw)))
 	case errors.As(o.err, &code) && !code.Retriable:
-		hint := ""
-		if h.IsTransactional() && !h.IsControl() {
-			hint = "; transactions need " + verificationKey + "=false there"
-		}
 		w.stopPartition(p, metadata.WriteBackRejected, "the source rejects the batch at offset %d with %s%s",
-			h.BaseOffset, code.Message, hint)
+			h.BaseOffset, code.Message, rejectionHint(code, h))
 	case o.isAnswered:
 		pause = 5 * retryPause
 	}
@@ -238,6 +236,19 @@ func (w *worker) completeWriteBack(o *outgoing, h *batch.Header) {
 	p.writeAt = next
 	p.mu.Unlock()
 	p.release(o.err, pause)
+}
+
+// rejectionHint names the setting of the source that is the likely cause of a rejection, or returns "".
+func rejectionHint(code *kerr.Error, h *batch.Header) string {
+	switch {
+	case code == kerr.MessageTooLarge:
+		return fmt.Sprintf("; it has %d bytes, so raise the topic's max.message.bytes there", h.Size())
+	case code == kerr.InvalidTimestamp:
+		return "; raise the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms there"
+	case h.IsTransactional() && !h.IsControl():
+		return "; transactions need " + verificationKey + "=false there"
+	}
+	return ""
 }
 
 // runWatch compares the ends of the source's logs with those that the link expects after a promotion. Apache Kafka has
@@ -325,6 +336,27 @@ func (m *Mirror) CompactionLimit(l *partition.Log) *int64 {
 		limit = max(limit, (*w.ends.Load())[id])
 	}
 	return &limit
+}
+
+// CheckDeletion returns a retriable error if some records before upTo have yet to be written back. Kafka Streams
+// deletes the records of its repartition topics once it has read them, so a short outage of the source would otherwise
+// make a revert impossible.
+func (m *Mirror) CheckDeletion(l *partition.Log, upTo int64) error {
+	limit := m.CompactionLimit(l)
+	if limit == nil || upTo > l.HighWatermark() {
+		return nil // the log rejects an offset that is out of range
+	}
+	written := max(*limit, l.LogStart())
+	if p := m.led()[ident.TopicPartition{TopicID: l.Identity().ID, Partition: l.Identity().Partition}]; p != nil {
+		p.mu.Lock()
+		written = max(written, p.writeAt)
+		p.mu.Unlock()
+	}
+	if upTo <= written {
+		return nil
+	}
+	return node.Errorf(kerr.RequestTimedOut, "the records of %s from offset %d on have not been written back to the "+
+		"source of the mirror yet; next: %s", l.Name(), written, statusStep)
 }
 
 // verificationKey is the setting of Apache Kafka that must be false for the write-back of transactions.

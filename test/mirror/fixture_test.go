@@ -53,7 +53,8 @@ var (
 var kafkaSettings = []string{
 	"transaction.partition.verification.enable=false", "auto.create.topics.enable=false", "log.retention.hours=720",
 	"log.cleaner.backoff.ms=200", "group.consumer.heartbeat.interval.ms=500",
-	"group.consumer.min.heartbeat.interval.ms=500",
+	"group.consumer.min.heartbeat.interval.ms=500", "share.coordinator.state.topic.num.partitions=2",
+	"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1",
 }
 
 var nodeSettings = []string{
@@ -237,6 +238,12 @@ func (f *fixture) rejected(result link.Result, words ...string) {
 	if result.Code <= 0 {
 		f.Fatalf("the command was not rejected: %v", result)
 	}
+	f.checkOutput(result, words...)
+}
+
+// checkOutput checks that the output of a command has all of the words, in any case.
+func (f *fixture) checkOutput(result link.Result, words ...string) {
+	f.Helper()
 	for _, word := range words {
 		if !strings.Contains(strings.ToLower(result.Stdout+result.Stderr), strings.ToLower(word)) {
 			f.Errorf("the output lacks %q: %v", word, result)
@@ -272,6 +279,13 @@ func (f *fixture) promote(flags ...string) {
 	}
 	f.await("a link that is ready", func() error { return f.cluster.Ready(status...) })
 	f.run(append([]string{"mirror", "promote", "--yes", "--idle", "1s"}, flags...)...)
+}
+
+// revert waits until nothing is in the way of a revert, and reverts.
+func (f *fixture) revert() link.Result {
+	f.Helper()
+	f.await("a link that can be reverted", func() error { return f.cluster.Run("mirror", "revert", "--dry-run").Err() })
+	return f.run("mirror", "revert", "--yes")
 }
 
 // force promotes the link without its source, and returns the result.

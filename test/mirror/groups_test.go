@@ -119,6 +119,7 @@ func TestOffsetsFollowTheSource(t *testing.T) {
 	f.source.commit(reset, excluded, 5)
 	f.source.commit(deleted, topic, 7)
 	f.source.commit("excluded-"+f.prefix, topic, 7)
+	f.checkOutput(f.run(f.startArgs("--groups", zero+","+reset, "--dry-run")...), "matches --groups")
 	f.start()
 	f.ours.awaitCommitted(zero, topic, 0)
 	f.ours.awaitCommitted(reset, topic, 900)
@@ -247,4 +248,19 @@ func TestGroupThatContinuesOnTheSource(t *testing.T) {
 	f.source.commit(name, topic, 70)
 	f.ours.awaitCommitted(name, topic, 70)
 	f.awaitReady()
+}
+
+// TestCopiedOffsetsDoNotExpire stops the link for longer than this cluster retains offsets.
+func TestCopiedOffsetsDoNotExpire(t *testing.T) {
+	f := withSharedKafka(t, 1, "offsets.retention.minutes=1", "offsets.retention.check.interval.ms=200")
+	topic, name := f.source.create("orders", 1), f.prefix+"billing"
+	f.source.commit(name, topic, 0)
+	f.start()
+	f.ours.awaitCommitted(name, topic, 0)
+	f.pause()
+	// A later offset in a topic of this cluster shows that the retention time has passed.
+	control := f.ours.createNamed("control", 1)
+	f.ours.commit("control", control, 0)
+	f.ours.awaitCommitted("control", control, -1)
+	f.ours.awaitCommitted(name, topic, 0)
 }

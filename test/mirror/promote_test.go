@@ -248,7 +248,7 @@ func TestWriteBackStops(t *testing.T) {
 
 	f.source.alter(limited, "max.message.bytes", "1000")
 	f.ours.send(1, &kgo.Record{Topic: limited, Value: make([]byte, 2000)}, &kgo.Record{Topic: limited})
-	f.awaitProblem("", limited, "MESSAGE_TOO_LARGE")
+	f.awaitProblem("", limited, "MESSAGE_TOO_LARGE", "max.message.bytes")
 
 	f.ours.write(intact, "ours", 10)
 	f.awaitSame(link.EqualContent, intact)
@@ -258,6 +258,10 @@ func TestWriteBackStops(t *testing.T) {
 	}
 	f.rejected(f.cluster.Run("mirror", "revert", "--yes"), raced)
 	f.ours.write(raced, "still", 1)
+
+	f.source.alter(limited, "max.message.bytes", "10000")
+	f.checkOutput(f.run("mirror", "start"), "the write-back of 3 promoted topics continues")
+	f.awaitSame(link.EqualContent, limited)
 }
 
 // TestWriteToTheSourceAfterPromotion checks that a record that only the source has is reported with its offset.
@@ -334,7 +338,8 @@ func (f *fixture) killDuringPromotion(topic, step, victim string) {
 	case "leader":
 		victims = append(victims[:0:0], f.leader(topic, 0))
 	case "controller":
-		id := get(f.ours.Admin.BrokerMetadata(f.ctx))(f).Controller
+		// The client's cache may have the controller of an earlier round.
+		id := get(kmsg.NewPtrMetadataRequest().RequestWith(f.ctx, f.ours.Client))(f).ControllerID
 		victims = victims[id-1 : id]
 	}
 	held, release := f.proxy.hold(kmsg.Produce)
@@ -392,4 +397,29 @@ func TestRevertOfOneWave(t *testing.T) {
 	f.start("--wait")
 	f.source.write(rest, "later", 10)
 	f.awaitEqual(wave, rest)
+}
+
+// TestWritesThatAreNotForwarded writes in a transaction, and to a partition that is behind.
+func TestWritesThatAreNotForwarded(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	topic := f.source.create("orders", 1)
+	f.start("--forward-writes")
+	f.awaitReady()
+	client := f.ours.newClient(kgo.TransactionalID(f.prefix+"writer"), kgo.RecordRetries(1))
+	f.must(client.BeginTransaction())
+	if err := client.ProduceSync(f.ctx, &kgo.Record{Topic: topic}).FirstErr(); err == nil {
+		t.Error("a transactional write was acknowledged")
+	}
+	f.must(client.EndTransaction(f.ctx, kgo.TryAbort))
+
+	_, release := f.proxy.hold(kmsg.Fetch)
+	defer release()
+	f.awaitProblem(operation.PartitionBehind, topic)
+	f.ours.checkReadOnly(topic)
+	release()
+	f.ours.write(topic, "forwarded", 1)
+	f.awaitEqual(topic)
+	if end := f.source.bounds(topic).End; end != 1 {
+		t.Errorf("the source's log ends at %d, want 1", end)
+	}
 }

@@ -177,6 +177,7 @@ func TestSecureSource(t *testing.T) {
 	s.awaitReady()
 
 	s.checkLostPermissions(topic, group)
+	s.checkACLsStayAfterPromotion()
 	s.checkChangedCredentials(topic)
 	s.checkNoCredential()
 }
@@ -228,6 +229,18 @@ func (s *secured) checkLostPermissions(topic, group string) {
 		s.ours.awaitCommitted(group, topic, int64(6+i))
 		s.awaitReady()
 	}
+}
+
+// checkACLsStayAfterPromotion revokes Write on the source, as the first promotion advises.
+func (s *secured) checkACLsStayAfterPromotion() {
+	wave := s.source.create("wave", 1)
+	s.grant(s.source, allow("alice", kadm.OpWrite).Topics(wave))
+	s.awaitACLs("alice", 1)
+	s.promote("--topics", wave)
+	s.revoke(allow("alice", kadm.OpWrite).Topics(wave))
+	s.awaitNextRound("first")
+	s.awaitNextRound("second")
+	s.awaitACLs("alice", 1)
 }
 
 // checkChangedCredentials changes the password and restarts the source, so that the nodes must authenticate again.

@@ -207,9 +207,14 @@ func (s side) begin(records ...*kgo.Record) (end func(kgo.TransactionEndTry)) {
 // deleteRecords moves the log start of partition 0.
 func (s side) deleteRecords(topic string, start int64) {
 	s.f.Helper()
+	s.f.must(s.tryDeleteRecords(topic, start))
+}
+
+func (s side) tryDeleteRecords(topic string, start int64) error {
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, start, -1)
-	s.f.must(get(s.Admin.DeleteRecords(s.f.ctx, offsets))(s.f).Error())
+	deleted, err := s.Admin.DeleteRecords(s.f.ctx, offsets)
+	return errors.Join(err, deleted.Error())
 }
 
 // committedValues returns the values that a read_committed consumer receives. No transaction may be open.

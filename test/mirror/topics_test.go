@@ -172,3 +172,40 @@ func TestClusterIDIsPinned(t *testing.T) {
 	f.awaitEqual(topic)
 	f.awaitReady()
 }
+
+// TestSettingsThatStayOurs copies a topic with one replica and a setting that chronik rejects, and then removes another
+// setting on the source.
+func TestSettingsThatStayOurs(t *testing.T) {
+	f := withSharedKafka(t, 3, "min.insync.replicas=2")
+	topic := f.source.create("orders", 1, "min.insync.replicas=1", "unclean.leader.election.enable=true",
+		"retention.bytes=123456789")
+	f.checkOutput(f.run(f.startArgs()...), "unclean.leader.election.enable=true does not carry over")
+	f.ours.awaitSetting(topic, "retention.bytes", "123456789")
+	f.ours.awaitSetting(topic, "min.insync.replicas", "2")
+	f.await("three replicas", func() error { return f.ours.checkISRs(3) })
+	f.rejected(f.cluster.Run("topic", "alter", topic, "--set", "retention.bytes=-1"), "on the source")
+	f.run("topic", "alter", topic, "--unset", "retention.bytes", "--yes", "--bootstrap", f.source.Seeds[0])
+	f.ours.awaitSetting(topic, "retention.bytes", "-1")
+}
+
+// TestEpochStaysAboveTheSources makes the leader epoch of the source jump, by moving its topic to a third cluster and
+// letting the source follow that one.
+func TestEpochStaysAboveTheSources(t *testing.T) {
+	f, source := withChronikSource(t, 1)
+	topic := f.source.create("orders", 1)
+	f.start()
+	third, other := f.startCluster(1)
+	f.must(third.Run(f.startArgs()...).Err())
+	f.await("the promotion", func() error { return third.Run("mirror", "promote", "--yes", "--idle", "1s").Err() })
+	other.write(topic, "order", 10)
+	f.must(source.Run("mirror", "start", "--from", third.Seeds[0], "--yes").Err())
+	f.await("the records", func() error { return unless(f.ours.bounds(topic).End == 10, "they have not arrived") })
+	f.awaitEqual(topic)
+	epochOf := func(s side) int32 {
+		return get(s.Admin.Metadata(f.ctx, topic))(f).Topics[topic].Partitions[0].LeaderEpoch
+	}
+	f.await("a higher epoch", func() error {
+		ours, theirs := epochOf(f.ours), epochOf(f.source)
+		return unless(theirs >= 10_000 && ours > theirs+5000, "it is %d here and %d on the source", ours, theirs)
+	})
+}

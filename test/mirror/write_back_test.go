@@ -1,0 +1,98 @@
+package mirror_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/test/harness/ledger"
+	"chronik.dev/chronik/test/harness/link"
+)
+
+// TestDeletionWaitsForWriteBack deletes records as Kafka Streams does, while the source is down.
+func TestDeletionWaitsForWriteBack(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	topic := f.source.create("repartition", 1)
+	f.source.write(topic, "theirs", 10)
+	f.start()
+	f.promote("--write-back", "1h")
+	f.proxy.disconnect()
+	f.ours.write(topic, "ours", 20)
+	f.ours.deleteRecords(topic, 10)
+	if err := f.ours.tryDeleteRecords(topic, 25); !kerr.IsRetriable(err) {
+		t.Fatalf("the deletion of records that the source lacks returns %v, want a retriable error", err)
+	}
+	f.proxy.connect(f.source.Seeds[0])
+	f.await("the deletion", func() error { return f.ours.tryDeleteRecords(topic, 25) })
+	f.revert()
+	if end := f.source.bounds(topic).End; end != 30 {
+		t.Errorf("the source's log ends at %d, want 30", end)
+	}
+}
+
+// TestCompactionWaitsForWriteBack overwrites a key while the source is down.
+func TestCompactionWaitsForWriteBack(t *testing.T) {
+	f := withSharedKafka(t, 1, "log.cleaner.backoff.ms=100", "chronik.checkpoint.interval.ms=100")
+	topic := f.source.create("table", 1, eagerCompaction...)
+	f.start()
+	f.promote("--write-back", "1h")
+	f.proxy.disconnect()
+	awaitCompacted := func(observed string, written ...string) {
+		f.await("the compaction of "+observed, func() error {
+			for _, name := range written {
+				f.ours.write(name, "key", 1)
+			}
+			removed := int(f.ours.bounds(observed).End) - len(f.ours.committedValues(observed))
+			return unless(removed >= 10, "it has removed %d records", removed)
+		})
+	}
+	// A topic of this cluster shows that the cleaner has run.
+	control := f.ours.createNamed("control", 1, eagerCompaction...)
+	awaitCompacted(control, topic, control)
+	if count, end := len(f.ours.committedValues(topic)), f.ours.bounds(topic).End; int64(count) != end {
+		t.Fatalf("%d of %d records are left before the write-back", count, end)
+	}
+	f.proxy.connect(f.source.Seeds[0])
+	awaitCompacted(topic, topic)
+	f.revert()
+}
+
+// TestRevertWithRunningClients checks that a revert needs consumers to stop, and aborts an open transaction.
+func TestRevertWithRunningClients(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	topic := f.source.create("orders", 1)
+	f.start()
+	f.promote("--write-back", "1h")
+	f.rejected(f.cluster.Run("topic", "add-partitions", topic, "--by", "1"), "written back")
+	f.ours.write(topic, "plain", 1)
+	group := &ledger.Deliveries{Group: f.prefix + "billing", Topic: topic}
+	member := f.join(group, link.Franz, "classic", f.ours.Seeds)
+	f.ours.awaitCommitted(group.Group, topic, 1)
+	f.rejected(f.cluster.Run("mirror", "revert", "--yes"), group.Group, "has members here")
+	member.Leave()
+
+	f.ours.begin(numbered(topic, 0, "open", 3)...)
+	f.revert()
+	f.awaitSame(link.EqualContent, topic)
+	if got := f.source.committedValues(topic); !slices.Equal(got, []string{"plain-0"}) {
+		t.Errorf("the source has the committed records %v", got)
+	}
+	if offset := f.source.awaitCommitted(group.Group, topic, 1); offset.LeaderEpoch != -1 {
+		t.Errorf("the offset has the leader epoch %d on the source, want -1", offset.LeaderEpoch)
+	}
+}
+
+// TestWriteBackExpires checks that there is no way back after the period of the write-back.
+func TestWriteBackExpires(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	topic := f.source.create("orders", 1)
+	f.start()
+	f.promote("--write-back", "1s")
+	f.awaitStatus("the end of the write-back", func(m operation.Mirror) bool {
+		return stateOf(m, topic) == operation.Detached
+	})
+	f.ours.write(topic, "ours", 1)
+	f.rejected(f.cluster.Run("mirror", "revert", "--yes"), topic, "not written back")
+}
