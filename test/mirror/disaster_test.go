@@ -109,11 +109,29 @@ func (f *fixture) checkGroupContinues(group, topic string, atLeast int64) {
 // round, a broker is killed. While it is down, and again while it starts, some of our nodes are killed, or one loses
 // its disk. Producers write to the source directly, through us, and in transactions.
 func TestKillsOnBothSides(t *testing.T) {
-	const partitions = 6
 	f := withOwnKafka(t, kafka.Options{Brokers: 3, Settings: []string{
 		"log.cleaner.backoff.ms=15000",
 		"leader.imbalance.check.interval.seconds=5",
 	}}, 3)
+	checkKills(f, func(broker int) { f.kafka.Brokers[broker].Kill() }, func(int) error { return f.kafka.Start() })
+}
+
+// TestKillsWithChronikSource is the same with three nodes of chronik as the source.
+func TestKillsWithChronikSource(t *testing.T) {
+	if os.Getenv(optIn) == "" {
+		t.Skipf("set %s=1 to run the long tests", optIn)
+	}
+	f := newFixture(t)
+	source, _ := f.startCluster(3)
+	f.useSource(source.Seeds)
+	f.cluster, f.ours = f.startCluster(3)
+	checkKills(f, func(broker int) { f.must(source.Nodes[broker].Kill()) },
+		func(broker int) error { return source.Start(source.Nodes[broker]) })
+}
+
+// checkKills runs the rounds. kill and start take the index of one of the three brokers of the source.
+func checkKills(f *fixture, kill func(int), start func(int) error) {
+	const partitions = 6
 	direct, forwarded := f.source.create("direct", partitions), f.source.create("forwarded", partitions)
 	transactional := f.source.create("transactional", partitions)
 	f.start("--forward-writes")
@@ -131,21 +149,27 @@ func TestKillsOnBothSides(t *testing.T) {
 	rng := rand.New(rand.NewPCG(*seed, 0))
 	theirs, ours := 0, 0
 	for ; theirs+ours < *kills; theirs++ {
+		if deadline, ok := f.Deadline(); ok && time.Until(deadline) < 4*time.Minute {
+			// The comparison of the kills so far is worth more than a timeout.
+			f.Errorf("-timeout leaves time for only %d of %d kills", theirs+ours, *kills)
+			break
+		}
 		f.awaitAcks(20, directLedger, forwardedLedger)
-		f.kafka.Brokers[rng.IntN(3)].Kill()
+		victim := rng.IntN(3)
+		kill(victim)
 		ours += f.injectFault(rng)
 		for range *faults - 1 {
 			f.awaitAcks(5, directLedger, forwardedLedger)
 			ours += f.injectFault(rng)
 		}
 		started := make(chan error, 1)
-		go func() { started <- f.kafka.Start() }()
+		go func() { started <- start(victim) }()
 		func() {
 			defer func() { f.must(<-started) }()
 			ours += f.injectFault(rng)
 		}()
 		f.await("the ISRs of the source", func() error { return f.source.checkISRs(3) })
-		t.Logf("%d kills of Kafka and %d of chronik", theirs+1, ours)
+		f.Logf("%d kills on the source and %d here", theirs+1, ours)
 	}
 	f.awaitAcks(20, directLedger, forwardedLedger)
 	stopDirect()
@@ -156,9 +180,10 @@ func TestKillsOnBothSides(t *testing.T) {
 	f.ours.checkLedger(direct, directLedger)
 	f.ours.checkLedger(forwarded, forwardedLedger)
 	f.awaitReady()
-	f.run("mirror", "status", "--verify", "--idle", "1s")
+	// The election of a preferred leader can interrupt a comparison. A difference would fail every attempt.
+	f.await("a complete comparison", func() error { return f.cluster.Ready("--verify", "--idle", "1s") })
 	f.checkDirectories(direct, forwarded, transactional)
-	t.Logf("%d kills of Kafka and %d of chronik; %d records, %d forwarded records and %d transactions; equal bytes",
+	f.Logf("%d kills on the source and %d here; %d records, %d forwarded records and %d transactions; equal bytes",
 		theirs, ours, directLedger.Acked(), forwardedLedger.Acked(), bursts.Ended())
 }
 
