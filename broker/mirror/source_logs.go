@@ -167,7 +167,7 @@ type outgoing struct {
 }
 
 // produce writes at most one batch for each partition to their leader, with acks=all, and sets their results. The
-// batches may be transactional only if transactionalID is set, and must then belong to one producer.
+// batches may be transactional only if transactionalID is set, and must then have one producer ID and epoch.
 func (s *source) produce(ctx context.Context, broker int32, batches []*outgoing, transactionalID *string) {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis, req.TransactionID = -1, int32(requestTimeout.Milliseconds()/2), transactionalID

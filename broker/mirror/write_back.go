@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -132,8 +133,9 @@ func (w *worker) nextBatch(p *tracked, offset int64) []byte {
 
 // writeBack sends batches to a broker, and releases their partitions.
 func (w *worker) writeBack(broker int32, batches []*outgoing) {
-	// A request may hold the transactional batches of one producer only.
-	byProducer, headers := map[int64][]*outgoing{}, make([]batch.Header, len(batches))
+	// A request may hold the transactional batches of only one producer ID and epoch. In the transaction protocol of
+	// Kafka 4 each transaction has its own epoch, and partitions may have reached different transactions.
+	byProducer, headers := map[txn.Producer][]*outgoing{}, make([]batch.Header, len(batches))
 	var plain, markers []*outgoing
 	for i, o := range batches {
 		headers[i], _ = batch.Parse(o.raw) // nextBatch has parsed it
@@ -146,7 +148,8 @@ func (w *worker) writeBack(broker int32, batches []*outgoing) {
 		case h.IsControl():
 			markers = append(markers, o)
 		case h.IsTransactional():
-			byProducer[h.ProducerID] = append(byProducer[h.ProducerID], o)
+			producer := txn.Producer{ID: h.ProducerID, Epoch: h.ProducerEpoch}
+			byProducer[producer] = append(byProducer[producer], o)
 		default:
 			plain = append(plain, o)
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/test/harness/ledger"
@@ -95,4 +97,26 @@ func TestWriteBackExpires(t *testing.T) {
 	})
 	f.ours.write(topic, "ours", 1)
 	f.rejected(f.cluster.Run("mirror", "revert", "--yes"), topic, "not written back")
+}
+
+// TestWriteBackOfTwoEpochs lets two partitions wait with different transactions of one producer. Kafka rejects a
+// request that has both.
+func TestWriteBackOfTwoEpochs(t *testing.T) {
+	f := withSharedKafka(t, 1)
+	topic := f.source.create("payments", 2)
+	f.start()
+	f.promote("--write-back", "1h")
+	held, release := f.proxy.hold(kmsg.Produce)
+	defer release()
+	f.ours.write(topic, "plain", 1)
+	<-held
+	client := f.ours.newClient(kgo.TransactionalID(f.prefix + "writer"))
+	for partition := range int32(2) {
+		f.must(client.BeginTransaction())
+		f.must(client.ProduceSync(f.ctx, numbered(topic, partition, "payment", 1)...).FirstErr())
+		f.must(client.EndTransaction(f.ctx, kgo.TryCommit))
+	}
+	release()
+	f.run("mirror", "revert", "--yes")
+	f.awaitSame(link.EqualContent, topic)
 }
