@@ -151,6 +151,10 @@ func (b *benchmark) measureRevert() error {
 		return err
 	}
 	written := time.Now()
+	// A revert is rejected while the write-back is behind. The wait counts towards its duration.
+	if err := b.awaitReady(); err != nil {
+		return err
+	}
 	if err := b.cluster.Run("mirror", "revert", "--yes").Err(); err != nil {
 		return err
 	}
