@@ -152,7 +152,6 @@ func TestSecureSource(t *testing.T) {
 
 	s.grant(s.source, allow(linkUser, kadm.OpRead, kadm.OpDescribeConfigs).Topics("*"))
 	s.grant(s.source, allow(linkUser, kadm.OpDescribe).Groups("*"))
-	s.grant(s.source, allow(linkUser, kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters())
 	s.grant(s.source, allow("alice", kadm.OpWrite).Topics(topic))
 	s.grant(s.ours, allow("local", kadm.OpRead).Topics(topic))
 	s.setPassword("alice", "a-password-of-alice")
@@ -198,6 +197,7 @@ func (s *secured) checkWrongSettings() {
 	s.checkStartFails(s.from, "describe") // the user has no ACL yet
 
 	// A cluster that enforces no ACLs must not serve what the source protects.
+	s.grant(s.source, allow(linkUser, kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters())
 	s.grant(s.source, allow("bob", kadm.OpRead).Topics("any"))
 	open, _ := s.startCluster(1, "chronik.mirror.client.file="+s.clientFile[0])
 	s.rejected(open.Run("mirror", "start", "--from", s.from), "enforces none")
