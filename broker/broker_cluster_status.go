@@ -10,7 +10,6 @@ import (
 
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata"
-	"chronik.dev/chronik/broker/node"
 )
 
 // AdminEndpoint is the listener name under which a node registers the address of its admin endpoint. It cannot collide
@@ -149,14 +148,14 @@ func (b *Broker) addFollowerLag(ctx context.Context, nodes map[int32]*ClusterNod
 	if b.replication.Manager() == nil {
 		return
 	}
-	for _, l := range b.logs.OpenLogs() {
-		if b.meta.IsHidden(l.Identity().ID) {
+	for _, state := range b.replication.Manager().ActiveStates() {
+		l := b.logs.OpenLog(state.TopicPartition)
+		if l == nil || b.meta.IsHidden(state.TopicID) {
 			continue
 		}
-		state, _ := b.replication.Manager().State(node.ReplicaID(l))
 		for _, f := range state.Followers {
 			if n := nodes[f.Node]; n != nil && f.End >= 0 {
-				n.Lag += max(0, l.Status().LogEnd-f.End)
+				n.Lag += max(0, l.LogEnd()-f.End)
 			}
 		}
 	}

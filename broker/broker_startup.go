@@ -177,7 +177,7 @@ func (b *Broker) recoverLogs(o Options, firstStartup bool) error {
 		FS: vfs.NewDescriptorPool(b.env.FS, o.OpenFiles), Pool: partition.NewPool(b.env.Static.TailMemoryBytes()),
 		Now:    func() int64 { return b.clock.Now().UnixMilli() },
 		Logger: b.env.Logger, Incident: b.incidents.Report, OnDamage: b.logs.MarkDamaged,
-		PeerPositions: b.heartbeats.Positions(),
+		PeerPositions: b.heartbeats.Positions(), Activity: b.logs.Activity(),
 	}), firstStartup, o.Progress)
 	if err != nil {
 		return err

@@ -253,6 +253,6 @@ func (b *Broker) Stats() Stats {
 		Checkpoint: last, Checkpoints: s.CheckpointCount(),
 		BulkWrittenBytes: uint64(s.LogEnv().BulkWriter.TotalBytes()), TailBytes: s.LogEnv().Pool.Used(),
 		TailLimit: s.LogEnv().Pool.Limit(), TrashBytes: b.trash.LocalSize(),
-		DiskFull: b.space.IsLocalFull(), Traffic: b.logs.TotalTraffic(), Incidents: b.incidents.CountsByClass(),
+		DiskFull: b.space.IsLocalFull(), Traffic: b.logs.Activity().Traffic(), Incidents: b.incidents.CountsByClass(),
 	}
 }

@@ -44,7 +44,9 @@ type Monitor struct {
 	hanging   atomic.Pointer[[]OldestTxn]
 	blocked   atomic.Pointer[[]*partition.Log]
 
-	lookups map[OldestTxn]*txnLookup // used only by run
+	// Only Run uses these fields.
+	scan    *node.LogScan
+	lookups map[OldestTxn]*txnLookup
 }
 
 // NewMonitor creates the monitor of a node.
@@ -59,6 +61,7 @@ func NewMonitor(
 		leaders:   leaders,
 		clock:     clock,
 		txns:      txns,
+		scan:      p.Logs.NewScan(),
 		refreshes: make(chan chan struct{}),
 	}
 }
@@ -138,9 +141,15 @@ func (m *Monitor) serves(l *partition.Log) bool {
 func (m *Monitor) scanTransactions(force bool) {
 	now := time.Now()
 	current := map[OldestTxn]*txnLookup{}
-	for _, l := range m.logs.OpenLogs() {
+	logs, _ := m.scan.Next()
+	for _, l := range logs {
+		st := l.Status()
+		if st.LastStable >= st.HighWatermark {
+			continue
+		}
+		m.scan.Revisit(l)
 		// The transactions in a fed log belong to the coordinators of another cluster.
-		if st := l.Status(); st.LastStable < st.HighWatermark && !l.Config().Fed && m.serves(l) {
+		if !l.Config().Fed && m.serves(l) {
 			t := OldestTxn{l, st.LastStable}
 			if current[t] = m.lookups[t]; current[t] == nil {
 				current[t] = &txnLookup{firstSeen: now, due: now.Add(monitorInterval / 2)}

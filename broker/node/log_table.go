@@ -14,13 +14,16 @@ import (
 // LogTable holds the partition replicas of this node. Recovery fills it, the reconciler adds and removes replicas, and
 // the resyncer moves them between open and offline.
 type LogTable struct {
+	activity partition.Activity
+
 	mu      sync.RWMutex
-	entries map[ident.TopicPartition]LogEntry
-	sorted  []*partition.Log // the cached result of OpenLogs; nil after a change of the open logs
+	open    map[ident.TopicPartition]*partition.Log
+	offline map[ident.TopicPartition]LogEntry // has no key of open
+	version uint64                            // counts the changes of open
+	sorted  []*partition.Log                  // the cached result of OpenLogs; nil after a change of the open logs
 	// damaged holds the logs in which a read has found corruption, until the resyncer stops them. It is keyed by log
-	// and not part of entries, because a slow read can report on a log that has been dropped or replaced since.
+	// and not by replica, because a slow read can report on a log that has been dropped or replaced since.
 	damaged map[*partition.Log]*LogDamage
-	retired partition.Traffic // of the logs that are no longer open
 }
 
 // LogState is the state of a replica in the log table. The zero value means that the table has no such replica.
@@ -48,7 +51,10 @@ type LogDamage struct {
 }
 
 func newLogTable() *LogTable {
-	return &LogTable{entries: map[ident.TopicPartition]LogEntry{}, damaged: map[*partition.Log]*LogDamage{}}
+	return &LogTable{
+		open: map[ident.TopicPartition]*partition.Log{}, offline: map[ident.TopicPartition]LogEntry{},
+		damaged: map[*partition.Log]*LogDamage{},
+	}
 }
 
 // ReplicaID returns the key of a log, in the log table and in the replica manager.
@@ -60,9 +66,11 @@ func ReplicaID(l *partition.Log) ident.TopicPartition {
 // Entry returns the entry of a replica, or the zero value.
 func (t *LogTable) Entry(id ident.TopicPartition) LogEntry {
 	t.mu.RLock()
-	e := t.entries[id]
-	t.mu.RUnlock()
-	return e
+	defer t.mu.RUnlock()
+	if l := t.open[id]; l != nil {
+		return LogEntry{State: LogOpen, Log: l}
+	}
+	return t.offline[id]
 }
 
 // OpenLog returns the log of a replica, or nil if it is not open.
@@ -91,18 +99,24 @@ func (t *LogTable) OpenLogs() []*partition.Log {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// The keys are copied, because a comparison that reads them from thousands of logs mostly waits for memory.
+	type keyed struct {
+		index int32
+		log   *partition.Log
+	}
+	byTopic := map[string][]keyed{}
+	for id, l := range t.open {
+		topic := l.Identity().Topic
+		byTopic[topic] = append(byTopic[topic], keyed{id.Partition, l})
+	}
 	// The list goes into a new slice, because callers may still iterate over the previous one without the lock.
-	t.sorted = make([]*partition.Log, 0, len(t.entries))
-	for _, e := range t.entries {
-		if e.State == LogOpen {
-			t.sorted = append(t.sorted, e.Log)
+	t.sorted = make([]*partition.Log, 0, len(t.open))
+	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
+		slices.SortFunc(byTopic[topic], func(x, y keyed) int { return cmp.Compare(x.index, y.index) })
+		for _, k := range byTopic[topic] {
+			t.sorted = append(t.sorted, k.log)
 		}
 	}
-	slices.SortFunc(t.sorted, func(x, y *partition.Log) int {
-		return cmp.Or(
-			cmp.Compare(x.Identity().Topic, y.Identity().Topic),
-			cmp.Compare(x.Identity().Partition, y.Identity().Partition))
-	})
 	return t.sorted
 }
 
@@ -115,7 +129,9 @@ func (t *LogTable) InvalidateOrder() {
 
 // OpenLogsByID returns a new map of all open logs.
 func (t *LogTable) OpenLogsByID() map[ident.TopicPartition]*partition.Log {
-	return t.SelectOpen(func(ident.TopicPartition, *partition.Log) bool { return true })
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return maps.Clone(t.open)
 }
 
 // SelectOpen returns the open logs that match. It calls match with the table's read lock held.
@@ -125,9 +141,9 @@ func (t *LogTable) SelectOpen(
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	selected := map[ident.TopicPartition]*partition.Log{}
-	for id, e := range t.entries {
-		if e.State == LogOpen && match(id, e.Log) {
-			selected[id] = e.Log
+	for id, l := range t.open {
+		if match(id, l) {
+			selected[id] = l
 		}
 	}
 	return selected
@@ -137,13 +153,7 @@ func (t *LogTable) SelectOpen(
 func (t *LogTable) OfflineEntries() map[ident.TopicPartition]LogEntry {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	offline := map[ident.TopicPartition]LogEntry{}
-	for id, e := range t.entries {
-		if e.State == LogOffline {
-			offline[id] = e
-		}
-	}
-	return offline
+	return maps.Clone(t.offline)
 }
 
 // Unserved returns the partitions of a topic that leader leads and that have no working log, or nil.
@@ -155,8 +165,7 @@ func (t *LogTable) Unserved(topic *metadata.Topic, leader int32) map[int32]bool 
 		if topic.Partitions[index].Leader != leader {
 			continue
 		}
-		if e := t.entries[ident.TopicPartition{TopicID: topic.ID, Partition: index}]; e.State != LogOpen ||
-			e.Log.Err() != nil {
+		if l := t.open[ident.TopicPartition{TopicID: topic.ID, Partition: index}]; l == nil || l.Err() != nil {
 			if unserved == nil {
 				unserved = map[int32]bool{}
 			}
@@ -166,31 +175,34 @@ func (t *LogTable) Unserved(topic *metadata.Topic, leader int32) map[int32]bool 
 	return unserved
 }
 
-// TotalTraffic returns the traffic of all logs since startup.
-func (t *LogTable) TotalTraffic() partition.Traffic {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	total := t.retired
-	for _, e := range t.entries {
-		if e.State == LogOpen {
-			total.Add(e.Log.Traffic())
-		}
-	}
-	return total
+// Activity returns the value for partition.Env.Activity.
+func (t *LogTable) Activity() *partition.Activity { return &t.activity }
+
+func (t *LogTable) addOpenLocked(id ident.TopicPartition, l *partition.Log) {
+	delete(t.offline, id)
+	t.open[id] = l
+	t.sorted = nil
+	t.version++
+}
+
+func (t *LogTable) removeOpenLocked(id ident.TopicPartition) {
+	delete(t.open, id)
+	t.sorted = nil
+	t.version++
 }
 
 // AddOpen adds a log that was recovered or created.
 func (t *LogTable) AddOpen(id ident.TopicPartition, l *partition.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.entries[id], t.sorted = LogEntry{State: LogOpen, Log: l}, nil
+	t.addOpenLocked(id, l)
 }
 
 // AddOffline adds a replica that recovery could not open.
 func (t *LogTable) AddOffline(id ident.TopicPartition, reason string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.entries[id] = LogEntry{State: LogOffline, Reason: reason}
+	t.offline[id] = LogEntry{State: LogOffline, Reason: reason}
 }
 
 // MarkOffline takes a failed log out of service in one step, so that the reconciler never finds the partition missing
@@ -199,10 +211,8 @@ func (t *LogTable) AddOffline(id ident.TopicPartition, reason string) {
 func (t *LogTable) MarkOffline(id ident.TopicPartition, l *partition.Log, cause error, brokerEpoch func() int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// The counters of the log move to the retired total, so that the node's totals never decrease.
-	t.retired.Add(l.Traffic())
-	t.entries[id] = LogEntry{State: LogOffline, Log: l, Reason: cause.Error(), BrokerEpoch: brokerEpoch()}
-	t.sorted = nil
+	t.offline[id] = LogEntry{State: LogOffline, Log: l, Reason: cause.Error(), BrokerEpoch: brokerEpoch()}
+	t.removeOpenLocked(id)
 }
 
 // MarkOpen replaces offline replicas with their resynced logs, all in one step.
@@ -210,29 +220,23 @@ func (t *LogTable) MarkOpen(logs map[ident.TopicPartition]*partition.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, l := range logs {
-		t.entries[id], t.sorted = LogEntry{State: LogOpen, Log: l}, nil
+		t.addOpenLocked(id, l)
 	}
 }
 
 // RemoveOpen removes a log that was dropped. If the resyncer has taken it offline meanwhile, the entry stays for
 // RemoveOffline.
-func (t *LogTable) RemoveOpen(id ident.TopicPartition, l *partition.Log) {
+func (t *LogTable) RemoveOpen(id ident.TopicPartition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.retired.Add(l.Traffic())
-	if t.entries[id].State == LogOpen {
-		delete(t.entries, id)
-	}
-	t.sorted = nil
+	t.removeOpenLocked(id)
 }
 
 // RemoveOffline removes an offline replica. If the resyncer has opened it meanwhile, the entry stays for RemoveOpen.
 func (t *LogTable) RemoveOffline(id ident.TopicPartition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.entries[id].State == LogOffline {
-		delete(t.entries, id)
-	}
+	delete(t.offline, id)
 }
 
 // MarkDamaged records corruption that was found in an open log, so that the resyncer repairs it.
@@ -266,11 +270,7 @@ func (t *LogTable) ClearDamage(l *partition.Log) {
 func (t *LogTable) CorruptReplicas() (ids []ident.TopicPartition) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	for id, e := range t.entries {
-		if e.State == LogOffline {
-			ids = append(ids, id)
-		}
-	}
+	ids = slices.Collect(maps.Keys(t.offline))
 	for l := range t.damaged {
 		ids = append(ids, ReplicaID(l))
 	}

@@ -80,7 +80,7 @@ func (r *Reconciler) dropRemoved(image *metadata.Image) (toReport [][16]byte) {
 			failed[id.TopicID] = true
 			continue
 		}
-		r.logs.RemoveOpen(id, l)
+		r.logs.RemoveOpen(id)
 		// The directory stays until the next checkpoint, because the current one still lists the partition and recovery
 		// would start from it.
 		r.storage.Checkpointer().DeleteAfterCheckpoint(dir)
@@ -169,7 +169,7 @@ func (r *Reconciler) quarantineUnexplained(image *metadata.Image) {
 			r.rounds.RequestRetry()
 			continue
 		}
-		r.logs.RemoveOpen(id, l)
+		r.logs.RemoveOpen(id)
 	}
 }
 

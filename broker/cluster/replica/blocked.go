@@ -71,8 +71,8 @@ func (m *Manager) Unblock(id ident.TopicPartition) {
 func (m *Manager) Blocked() []Blocked {
 	var all []Blocked
 	// The logs are checked before obstacles.mu is taken, so that it is not held while a partition's lock is awaited.
-	for _, p := range m.allLogs() {
-		if b, ok := p.checkFailing(); ok {
+	for _, p := range m.active.list() {
+		if b, ok := p.checkFailing(); ok && m.findLog(p.id) == p {
 			all = append(all, b)
 		}
 	}
@@ -113,6 +113,7 @@ func (rl *replicatedLog) checkFailing() (b Blocked, ok bool) {
 // recordFailureLocked counts an attempt to follow that ended with an error.
 func (rl *replicatedLog) recordFailureLocked(err error) {
 	rl.failures, rl.lastFailure = rl.failures+1, err
+	rl.activate()
 }
 
 // IsLossAccepted reports whether an operator has accepted the loss that an obstacle protects against.

@@ -89,6 +89,7 @@ type followerProgress struct {
 	// caught up at that time, as in Kafka. This keeps a follower in the ISR under constant load.
 	catchUpOffset   int64
 	catchUpOffsetAt time.Duration
+	wasIdle         bool // it was caught up when the leader became idle, so the times above are out of date
 }
 
 // New returns the Core for a log that was just opened. high is a lower bound of the high watermark.

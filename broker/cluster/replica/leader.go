@@ -52,6 +52,7 @@ func (m *Manager) handleHello(c *conn, id ident.TopicPartition, h Hello) {
 		// A follower with an older epoch sends a new hello once it learns of this one.
 		return
 	}
+	p.activate()
 	// The follower's log is compared with the current log end, which may have moved since the last fsync.
 	p.replica.SetLogEnds(p.log.Offsets())
 	w, err := p.replica.HandleHello(c.node, h, m.now())

@@ -60,6 +60,7 @@ type Manager struct {
 	compareDue   chan struct{}
 	obstacles    blockedReplicas
 	throttle     throttle
+	active       activeLogs
 
 	mu            sync.RWMutex
 	logs          map[ident.TopicPartition]*replicatedLog
@@ -96,7 +97,7 @@ func NewManager(o Options) *Manager {
 	}
 	m := &Manager{
 		opts: o, startTime: time.Now(), logs: map[ident.TopicPartition]*replicatedLog{}, links: map[int32]*leaderLink{},
-		followerConns: map[*conn]struct{}{},
+		followerConns: map[*conn]struct{}{}, active: activeLogs{logs: map[*replicatedLog]struct{}{}},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	m.compareDue = make(chan struct{}, 1)
@@ -178,8 +179,8 @@ func (m *Manager) Apply(image *metadata.Image, logs map[ident.TopicPartition]*pa
 		m.firstEpoch = brokerEpoch
 	}
 	// First, find or create the replicatedLog of every replicated partition, and work out its assignment.
-	parts, unreplicated := map[ident.TopicPartition]*replicatedLog{}, map[*partition.Log]bool{}
-	assigned := map[*replicatedLog]Assignment{}
+	parts, unreplicated := make(map[ident.TopicPartition]*replicatedLog, len(logs)), map[*partition.Log]bool{}
+	assigned := make(map[*replicatedLog]Assignment, len(logs))
 	// Look this up once per topic, because it is the most expensive step of the loop.
 	minISR := map[*metadata.Topic]int{}
 	for id, log := range logs {
@@ -268,9 +269,10 @@ func (m *Manager) isLiveInEpoch(node int32, brokerEpoch int64) bool {
 	return b != nil && !b.Fenced && b.Epoch == brokerEpoch
 }
 
-// runTicker runs the periodic work of all partitions, and proposes the resulting ISR changes.
+// runTicker runs the periodic work of the partitions that are not idle, and proposes the resulting ISR changes.
 func (m *Manager) runTicker() {
 	defer m.tasks.Done()
+	var fullDisks []int32
 	for {
 		lag := m.opts.MaxLag()
 		select {
@@ -283,9 +285,20 @@ func (m *Manager) runTicker() {
 		propose := !m.altering && m.image != nil
 		m.mu.RUnlock()
 		proposals := map[*replicatedLog]*Proposal{}
-		maxLag := m.maxLagFunc(lag)
-		for _, p := range m.allLogs() {
-			if change := p.tick(maxLag, propose); change != nil {
+		// A full disk changes the ISR of idle partitions too.
+		if current := m.findFullDisks(); !slices.Equal(current, fullDisks) {
+			fullDisks = current
+			for _, p := range m.allLogs() {
+				p.activate()
+			}
+		}
+		maxLag := m.maxLagFunc(lag, fullDisks)
+		for _, p := range m.active.list() {
+			p.changed.Store(false)
+			if m.findLog(p.id) != p {
+				// The log was removed, or Apply has yet to publish it and will then activate it.
+				p.deactivate()
+			} else if change := p.tick(maxLag, propose); change != nil {
 				proposals[p] = change
 			}
 		}
@@ -295,6 +308,18 @@ func (m *Manager) runTicker() {
 	}
 }
 
+// findFullDisks returns the nodes whose disks are full, in ascending order.
+func (m *Manager) findFullDisks() []int32 {
+	m.mu.RLock()
+	image := m.image
+	m.mu.RUnlock()
+	if image == nil {
+		return nil
+	}
+	hasSpace := func(node int32) bool { return !m.opts.IsDiskFull(node) }
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(image.Brokers)), hasSpace)
+}
+
 // disconnectedMaxLag is how long a follower without a stream may lag. A node that has failed is fenced sooner. This
 // limit covers a node that only this leader cannot reach, which must not block writes for all of
 // replica.lag.time.max.ms.
@@ -302,7 +327,7 @@ const disconnectedMaxLag = 3 * time.Second
 
 // maxLagFunc returns a function that gives each follower's allowed lag. A follower with a full disk leaves the ISR even
 // if it has caught up, because it could not store the next records.
-func (m *Manager) maxLagFunc(lag time.Duration) func(node int32) time.Duration {
+func (m *Manager) maxLagFunc(lag time.Duration, fullDisks []int32) func(node int32) time.Duration {
 	connected := map[int32]bool{}
 	m.mu.RLock()
 	for c := range m.followerConns {
@@ -311,7 +336,7 @@ func (m *Manager) maxLagFunc(lag time.Duration) func(node int32) time.Duration {
 	m.mu.RUnlock()
 	return func(node int32) time.Duration {
 		switch {
-		case m.opts.IsDiskFull(node):
+		case slices.Contains(fullDisks, node):
 			// A negative limit makes isLagging true even for a follower whose lag is zero.
 			return -1
 		case connected[node]:

@@ -56,6 +56,7 @@ type replicatedLog struct {
 
 	electedAt time.Duration // when the replica first compared its log in order to lead; negative before that
 
+	changed      atomic.Bool                      // activate was called since the last tick began
 	serving      atomic.Bool                      // the log is verified, so it may serve clients if it is the leader
 	linkSnapshot atomic.Pointer[[]*partitionLink] // the values of links, for reading without mu
 }
@@ -76,6 +77,7 @@ func (m *Manager) newReplicatedLog(id ident.TopicPartition, log *partition.Log, 
 // Appended is called by the log after an append. It schedules the records for the followers, without waiting for the
 // local fsync.
 func (rl *replicatedLog) Appended() {
+	rl.activate()
 	if links := rl.linkSnapshot.Load(); links != nil {
 		for _, l := range *links {
 			l.schedule()
@@ -88,6 +90,7 @@ func (rl *replicatedLog) Appended() {
 // to the leader.
 func (rl *replicatedLog) Synced() {
 	rl.mu.Lock()
+	rl.activate()
 	before := rl.replica.ends
 	rl.replica.SetLogEnds(rl.log.Offsets())
 	if rl.replica.ends.Synced > before.Synced {
@@ -214,6 +217,7 @@ func (l *partitionLink) fillAsFollower(f *frame) {
 		return
 	}
 	if p.helloDue {
+		p.activate()
 		p.helloDue, p.helloSentAt = false, p.m.now()
 		// A damaged log sends no Hello, because it must be repaired before it follows again.
 		if h, ok := p.replica.StartSession(); ok && p.log.IsHealthy() {
@@ -312,6 +316,7 @@ func (rl *replicatedLog) endSession(s Session, cause error) {
 	// A late error of an earlier session must not end the current one.
 	if rl.replica.IsFollowing(s) {
 		rl.replica.following, rl.helloSentAt = false, rl.m.now()
+		rl.activate()
 		// A full disk is reported separately.
 		if !errors.Is(cause, errDiskFull) {
 			rl.recordFailureLocked(cause)
@@ -347,9 +352,13 @@ func (rl *replicatedLog) tick(lag func(node int32) time.Duration, propose bool) 
 			rl.helloDue = true
 			rl.leader.schedule()
 		}
+		if rl.isIdleFollowerLocked() {
+			rl.deactivate()
+		}
 		return nil
 	}
 	rl.replica.SetLogEnds(rl.log.Offsets())
+	rl.replica.Resume(now)
 	rl.sendHighWatermarkLocked()
 	if !propose {
 		return nil
@@ -358,6 +367,8 @@ func (rl *replicatedLog) tick(lag func(node int32) time.Duration, propose bool) 
 	if proposal != nil {
 		// Produce requests wait for a proposed member from now on, so its link must stop waiting for a throttle.
 		rl.Appended()
+	} else if rl.replica.Suspend() {
+		rl.deactivate()
 	}
 	return proposal
 }
@@ -393,7 +404,7 @@ func (rl *replicatedLog) state() State {
 			continue
 		}
 		lag := now - f.caughtUpAt
-		if f.synced >= rl.replica.ends.End {
+		if f.synced >= rl.replica.ends.End || f.wasIdle {
 			lag = 0
 		}
 		s.Followers = append(s.Followers, Follower{

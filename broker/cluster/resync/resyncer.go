@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -103,6 +102,7 @@ func (r *Resyncer) Run() {
 	}
 	histories := map[ident.TopicPartition]*resyncHistory{}
 	catchingUp := map[ident.TopicPartition]resyncedReplica{}
+	scan := r.logs.NewScan()
 	for r.life.Sleep(resyncInterval) {
 		// A round may register the node again. That must not happen before it is ready, during a controlled shutdown,
 		// or while it is fenced.
@@ -110,7 +110,7 @@ func (r *Resyncer) Run() {
 			continue
 		}
 		unreportedDamage := r.stopDamagedLogs()
-		r.takeStoppedLogsOffline()
+		r.takeStoppedLogsOffline(scan)
 		tasks, unreportedOffline := r.pendingTasks()
 		// The node leaves the ISRs before it changes any files, so that it cannot be elected with a partly resynced
 		// log. The tasks are computed again in the next round.
@@ -210,9 +210,9 @@ func (r *Resyncer) blockCorruptLeader(l *partition.Log, image *metadata.Image, p
 }
 
 // takeStoppedLogsOffline marks the replicated logs that have stopped as offline in the log table.
-func (r *Resyncer) takeStoppedLogsOffline() {
-	logs := r.logs.OpenLogsByID()
-	maps.DeleteFunc(logs, func(_ ident.TopicPartition, l *partition.Log) bool {
+func (r *Resyncer) takeStoppedLogsOffline(scan *node.LogScan) {
+	logs, _ := scan.Next()
+	logs = slices.DeleteFunc(logs, func(l *partition.Log) bool {
 		return !l.Config().Replicated || !errors.Is(l.Err(), partition.ErrOffline)
 	})
 	if len(logs) == 0 || r.life.Err() != nil {
@@ -223,9 +223,9 @@ func (r *Resyncer) takeStoppedLogsOffline() {
 		r.life.Fail(err)
 		return
 	}
-	for id, l := range logs {
+	for _, l := range logs {
 		if cause := l.Err(); errors.Is(cause, partition.ErrOffline) {
-			r.logs.MarkOffline(id, l, cause, r.brokerEpoch)
+			r.logs.MarkOffline(node.ReplicaID(l), l, cause, r.brokerEpoch)
 		}
 	}
 }

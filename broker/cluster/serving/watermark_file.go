@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -35,26 +36,42 @@ func (f *WatermarkFile) Run() {
 	if !f.IsClustered() {
 		return
 	}
-	var written, current []datadir.Watermark
+	scan := f.logs.NewScan()
+	watermarks := map[*partition.Log]datadir.Watermark{}
+	isStale := false
 	for f.life.Sleep(watermarkInterval) {
 		if !f.life.IsReady() {
 			continue // the logs have not adopted the values in the file yet
 		}
-		current = current[:0]
-		for _, l := range f.logs.OpenLogs() {
-			if high, id := l.HighWatermark(), l.Identity(); high > 0 && l.Config().Replicated {
-				w := datadir.Watermark{
-					TopicID: id.ID, Partition: id.Partition, Epoch: l.EpochAt(high - 1), Offset: high,
-				}
-				current = append(current, w)
+		logs, isComplete := scan.Next()
+		if isComplete {
+			isStale = isStale || len(watermarks) > 0
+			clear(watermarks)
+		}
+		for _, l := range logs {
+			w := watermarkOf(l)
+			isStale = isStale || w != watermarks[l]
+			if w.Offset > 0 {
+				watermarks[l] = w
+			} else {
+				delete(watermarks, l)
 			}
 		}
-		// A failed write, as on a full disk, leaves the older file, which is still valid.
-		if !slices.Equal(current, written) && f.Dir.WriteWatermarks(current) == nil {
-			// The slices are swapped, so that the next round does not overwrite the values that it compares with.
-			written, current = current, written
+		if isStale {
+			// A failed write, as on a full disk, leaves the older file, which is still valid.
+			all := slices.AppendSeq(make([]datadir.Watermark, 0, len(watermarks)), maps.Values(watermarks))
+			isStale = f.Dir.WriteWatermarks(all) != nil
 		}
 	}
+}
+
+// watermarkOf returns the entry of a log, or the zero value if it needs none.
+func watermarkOf(l *partition.Log) datadir.Watermark {
+	high, id := l.HighWatermark(), l.Identity()
+	if high <= 0 || !l.Config().Replicated {
+		return datadir.Watermark{}
+	}
+	return datadir.Watermark{TopicID: id.ID, Partition: id.Partition, Epoch: l.EpochAt(high - 1), Offset: high}
 }
 
 // Load reads the file, and returns a function that gives the offset up to which a log is known to be committed.

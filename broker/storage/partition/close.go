@@ -102,7 +102,7 @@ func (l *Log) Drop(raftIndex uint64) (dir string, err error) {
 	l.mu.Lock()
 	l.dir = to
 	l.mu.Unlock()
-	l.env.Pool.removeLog(l)
+	l.unregister()
 	return to, err
 }
 

@@ -48,7 +48,7 @@
 //  3. Log.ioMu
 //  4. Log.filesMu
 //  5. Log.mu
-//  6. any one of BulkWriter.mu, Pool.mu, Gate.mu and the WAL's lock
+//  6. any one of BulkWriter.mu, Pool.mu, Gate.mu, Activity.mu and the WAL's lock
 //
 // Checkpointer.mu is a leaf, and is taken without any lock of a Log. Pool.oversizedMu precedes Pool.mu, and is also
 // taken without any lock of a Log. Only the BulkWriter holds the ioMu of several logs at once, and it releases them

@@ -25,6 +25,7 @@ type Env struct {
 	WAL        WAL
 	Pool       *Pool
 	BulkWriter *BulkWriter  // nil if all batches go through the WAL
+	Activity   *Activity    // may be nil
 	Now        func() int64 // wall clock, milliseconds since 1970
 	Logger     *slog.Logger
 	// Incident records an event that an operator must know about, such as an offline partition. It may be nil.

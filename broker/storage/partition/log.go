@@ -37,6 +37,7 @@ type Log struct {
 	truncating   bool   // Truncate or StartAt is running, and appends are rejected until it ends
 	isDamaged    bool   // see MarkDamaged
 	possibleLoss logstate.PossibleLoss
+	activity     activityEntry
 
 	// Each of these parts owns an invariant, which its methods maintain. They are guarded by mu.
 	tail      tail
@@ -79,6 +80,7 @@ func (l *Log) SetConfig(c logstate.Config) {
 	l.mu.Lock()
 	var ready completions
 	old := l.cfg.Swap(&c)
+	l.noteChangeLocked()
 	if old.Fed && !c.Fed {
 		// The offsets for which AwaitFed still waits will be given to other records.
 		ready = l.waiters.failAppends(ready, l.logEnd,

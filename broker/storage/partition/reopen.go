@@ -44,7 +44,7 @@ func (c *Checkpointer) Reopen(
 		return nil, err
 	}
 	if old != nil {
-		c.env.Pool.removeLog(old)
+		old.unregister()
 	}
 	c.ForgetOffline(st.ID, st.Partition)
 	c.mu.Lock()

@@ -22,14 +22,6 @@ type Traffic struct {
 	FetchedRecords, FetchedBytes uint64
 }
 
-// Add adds another count.
-func (t *Traffic) Add(other Traffic) {
-	t.ProducedRecords += other.ProducedRecords
-	t.ProducedBytes += other.ProducedBytes
-	t.FetchedRecords += other.FetchedRecords
-	t.FetchedBytes += other.FetchedBytes
-}
-
 // Traffic returns the counts since the log was opened.
 func (l *Log) Traffic() Traffic {
 	l.mu.Lock()
@@ -45,4 +37,17 @@ func (l *Log) trafficLocked() Traffic {
 func (l *Log) CountFetched(records, bytes int) {
 	l.fetchedRecords.Add(uint64(records))
 	l.fetchedBytes.Add(uint64(bytes))
+	if a := l.env.Activity; a != nil {
+		a.fetchedRecords.Add(uint64(records))
+		a.fetchedBytes.Add(uint64(bytes))
+	}
+}
+
+func (l *Log) countProducedLocked(records, bytes uint64) {
+	l.producedRecords += records
+	l.producedBytes += bytes
+	if a := l.env.Activity; a != nil {
+		a.producedRecords.Add(records)
+		a.producedBytes.Add(bytes)
+	}
 }

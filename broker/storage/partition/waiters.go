@@ -54,8 +54,7 @@ func (l *Log) completeAppendsLocked(ready completions, queue *appendQueue, upTo 
 	for t := queue.popUpTo(upTo); t != nil; t = queue.popUpTo(upTo) {
 		t.result.LogStart = l.logStart
 		if t.clientBytes > 0 {
-			l.producedRecords += uint64(t.end - t.base)
-			l.producedBytes += uint64(t.clientBytes)
+			l.countProducedLocked(uint64(t.end-t.base), uint64(t.clientBytes))
 		}
 		ready = append(ready, completion{t.done, t.result, nil})
 	}
@@ -135,8 +134,9 @@ func (l *Log) Watch(ch chan<- struct{}) (cancel func()) {
 	}
 }
 
-// notifyLocked wakes the watchers and the goroutines that wait on cond.
+// notifyLocked records a change, and wakes the watchers and the goroutines that wait on cond.
 func (l *Log) notifyLocked() {
+	l.noteChangeLocked()
 	l.waiters.wakeWatchers()
 	l.cond.Broadcast()
 }
