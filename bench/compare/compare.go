@@ -1,100 +1,136 @@
-// Package compare runs the same workloads against several brokers and prints ratios with their spread. It compares
-// chronik with Apache Kafka and the two minimal brokers, or, with --builds, two builds of chronik.
+// Package compare runs the same workloads against chronik and other brokers, and prints ratios with their confidence
+// intervals. The others are Apache Kafka, the two minimal brokers, and other builds of chronik.
 //
-// All brokers stay up, and one is under load at a time. The order is reversed in every round (ABBA), so that drift in
-// the machine's speed affects all brokers alike. Dirty pages are flushed before each measurement, so that no broker
-// pays for another's writes, and topics are deleted afterwards, so that the disk holds any number of rounds.
+// All brokers stay up, and one is under load at a time. A round gives each a short turn, in random order, so that
+// changes in the machine's speed affect all alike. Rounds follow each other until the intervals are narrow enough.
+// Dirty pages are flushed after each turn, so that no broker pays for another's writes.
 package compare
 
 import (
-	"cmp"
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"chronik.dev/chronik/bench/internal/rig"
 )
 
-type options struct {
-	bin, kafka, out                 string
-	nodes, rounds, secs, long, warm int
-	rate, bounds                    int
-	noFlush                         bool
-	workloads, settings             []string
-}
+// minRounds keeps a few rounds that happen to agree from ending a comparison.
+const minRounds = 15
 
-// loadFlags holds the load generator's flags for each workload.
-var loadFlags = map[string]string{
-	"sync64":   "-mode sync -conns 64",
-	"sync1":    "-mode sync -conns 1",
-	"mixed":    "-mode sync -conns 8",
-	"batch10":  "-mode batch -conns 2 -parts 10",
-	"batch100": "-mode batch -conns 2 -batch 16384 -parts 100",
-	"paced":    "-mode paced -conns 8",
-	"fetch":    "-mode fetch",
-	"cold":     "-mode fetch",
+// comparison is one run of the subcommand.
+type comparison struct {
+	*rig.Rig
+	kafka                 string
+	nodes, rate, port     int
+	turn, limit, warmTime time.Duration
+	precision             float64
+	settings              []string
+	out                   io.Writer
+
+	brokers []*broker // chronik is the first
 }
 
 // Run runs the subcommand.
-func Run(args []string) error {
-	var o options
+func Run(args []string) (err error) {
+	c := &comparison{out: io.Discard}
+	known := strings.Join(slices.Sorted(maps.Keys(workloads)), " ")
 	flags := flag.NewFlagSet("compare", flag.ExitOnError)
-	builds := flags.String("builds", "", "compare the chronik binaries `OLD,NEW` instead of chronik and Kafka")
-	flags.Func("set", "with --builds: `KEY=VALUE` for the new build, except in restart; repeatable",
-		func(s string) error {
-			o.settings = append(o.settings, s)
-			return nil
-		})
-	workloads := flags.String("workloads", "", "space-separated workloads (default \"sync64 sync1 batch10 batch100 "+
-		"paced fetch\"; also: cold)\nwith --builds (default \"sync64 sync1 batch10 fetch restart\"; also: mixed)")
-	flags.IntVar(&o.rounds, "rounds", 0, "rounds per workload (default 3; 5 with --builds)")
-	flags.IntVar(&o.secs, "secs", 0, "seconds per measurement (default 10; 5 with --builds)")
-	flags.StringVar(&o.bin, "bin", "", "chronik binary (default: build one)")
-	flags.StringVar(&o.kafka, "kafka", "test/kafka/kafka", "launcher for Apache Kafka; empty skips Kafka")
-	flags.IntVar(&o.nodes, "nodes", 1, "nodes per cluster, which is also the replication factor")
-	flags.IntVar(&o.long, "long", 0, "add one round of this many seconds to each produce workload")
-	flags.IntVar(&o.warm, "warm", 0, "seconds to warm up Kafka's JIT compiler before each produce workload")
-	flags.IntVar(&o.rate, "rate", 5000, "records per second of the paced workload")
-	flags.IntVar(&o.bounds, "bounds", -1, "run the minimal brokers only in the first `N` rounds; -1 means in all")
-	flags.BoolVar(&o.noFlush, "no-flush", false, "skip Kafka with log.flush.interval.messages=1")
-	flags.StringVar(&o.out, "out", "", "also write each measurement to this `file`, as a line of JSON")
+	bin := flags.String("bin", "", "chronik binary (default: build one)")
+	against := flags.String("against", "kafka baseline",
+		"the other brokers: kafka, kafka-flush, baseline, null, and paths of chronik binaries")
+	selected := flags.String("workloads", "sync64 sync1 batch10 batch100 paced fetch", "any of: "+known)
+	out := flags.String("out", "", "write each turn to this `file`, as a line of JSON")
+	flags.Func("set", "`KEY=VALUE` for the nodes of --bin; repeatable", func(s string) error {
+		c.settings = append(c.settings, s)
+		return nil
+	})
+	flags.StringVar(&c.kafka, "kafka", "test/kafka/kafka", "launcher for Apache Kafka")
+	flags.IntVar(&c.nodes, "nodes", 1, "nodes per cluster, which is also the replication factor")
+	flags.IntVar(&c.rate, "rate", 5000, "records per second of the paced workload")
+	flags.IntVar(&c.port, "base-port", 19092, "first port on 127.0.0.1; each further broker's is 100 higher")
+	flags.DurationVar(&c.turn, "turn", 500*time.Millisecond, "how long one broker is under load in a round")
+	flags.Float64Var(&c.precision, "precision", 5, "end a workload when the intervals are within ± this `percentage`")
+	flags.DurationVar(&c.limit, "limit", 3*time.Minute, "end a workload after this time, whatever its intervals")
+	flags.DurationVar(&c.warmTime, "warm-limit", 5*time.Minute, "longest warm-up of Kafka for each workload")
 	rig.Parse(flags, args)
-
-	if *builds == "" {
-		o.rounds, o.secs = cmp.Or(o.rounds, 3), cmp.Or(o.secs, 10)
-		if err := o.selectWorkloads(*workloads, "sync64 sync1 batch10 batch100 paced fetch", "cold"); err != nil {
+	for name := range strings.FieldsSeq(*selected) {
+		if _, ok := workloads[name]; !ok {
+			return fmt.Errorf("unknown workload %q; expected one of: %s", name, known)
+		}
+	}
+	if *out != "" {
+		f, err := os.Create(*out)
+		if err != nil {
 			return err
 		}
-		return compareBrokers(o)
+		defer f.Close()
+		c.out = f
 	}
-	oldBin, newBin, ok := strings.Cut(*builds, ",")
-	if !ok {
-		return fmt.Errorf("--builds %q: expected OLD,NEW", *builds)
-	}
-	o.rounds, o.secs = cmp.Or(o.rounds, 5), cmp.Or(o.secs, 5)
-	if err := o.selectWorkloads(*workloads, "sync64 sync1 batch10 fetch restart", "mixed"); err != nil {
+	if c.Rig, err = rig.New(*bin); err != nil {
 		return err
 	}
-	return compareBuilds(o, oldBin, newBin)
-}
-
-// selectWorkloads checks the requested workloads against the default ones and the one optional workload of a mode.
-func (o *options) selectWorkloads(requested, defaults, optional string) error {
-	o.workloads = strings.Fields(cmp.Or(requested, defaults))
-	for _, w := range o.workloads {
-		if w != optional && !slices.Contains(strings.Fields(defaults), w) {
-			return fmt.Errorf("unknown workload %q; expected one of: %s %s", w, defaults, optional)
+	defer c.Close()
+	defer c.killKafka()
+	if err := c.startBrokers(strings.Fields(*against)); err != nil {
+		return err
+	}
+	fmt.Println("Means, and chronik's value divided by the other broker's, with its 95 % confidence interval.")
+	for name := range strings.FieldsSeq(*selected) {
+		if failure := c.runWorkload(name); failure != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", name, failure))
 		}
 	}
+	return errors.Join(err, c.printFootprints())
+}
+
+// runWorkload runs the rounds of a workload and prints the result.
+func (c *comparison) runWorkload(name string) error {
+	var trials []*trial
+	for _, b := range c.brokers {
+		t := &trial{comparison: c, workload: workloads[name], name: name, broker: b}
+		if !t.applies() {
+			continue
+		}
+		defer t.closeTopics()
+		if err := t.warmUp(); err != nil {
+			return fmt.Errorf("%s: %w", b.name, err)
+		}
+		trials = append(trials, t)
+	}
+	for began := time.Now(); len(trials[0].turns) < 3 || (time.Since(began) < c.limit && !c.isDecided(trials)); {
+		for _, i := range rand.Perm(len(trials)) {
+			t := trials[i]
+			m, err := t.takeTurn(c.turn)
+			if err != nil {
+				return fmt.Errorf("%s: %w", t.broker.name, err)
+			}
+			t.turns = append(t.turns, m)
+			if err := json.NewEncoder(c.out).Encode(m); err != nil {
+				return err
+			}
+		}
+	}
+	ending := "the time limit ended them"
+	if c.isDecided(trials) {
+		ending = fmt.Sprintf("the first metric is within ±%g %%", c.precision)
+	}
+	fmt.Printf("\n%s: %d rounds; %s\n", name, len(trials[0].turns), ending)
+	printRatios(trials)
 	return nil
 }
 
-// orderForRound returns the brokers in reverse order in even rounds.
-func orderForRound[T any](brokers []T, round int) []T {
-	order := slices.Clone(brokers)
-	if round%2 == 0 {
-		slices.Reverse(order)
-	}
-	return order
+// isDecided reports whether all ratios of the workload's first metric are precise enough.
+func (c *comparison) isDecided(trials []*trial) bool {
+	own, first := trials[0], trials[0].metrics[0]
+	return len(own.turns) >= minRounds && !slices.ContainsFunc(trials[1:], func(other *trial) bool {
+		return !rig.PairedRatio(own.values(first), other.values(first)).IsWithin(c.precision)
+	})
 }

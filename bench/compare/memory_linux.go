@@ -6,7 +6,7 @@ import (
 	"chronik.dev/chronik/bench/internal/rig"
 )
 
-// touchFreeMemory faults in a third of the free memory and releases it. The host of a virtual machine reclaims free
+// touchFreeMemory faults in 1 GiB of free memory and releases it. The host of a virtual machine reclaims free
 // pages and returns them one at a time, which would otherwise limit every broker's writes to the page cache. The
 // kernel reuses the most recently freed pages first.
 func touchFreeMemory() error {
@@ -14,7 +14,7 @@ func touchFreeMemory() error {
 	if err != nil {
 		return err
 	}
-	memory, err := syscall.Mmap(-1, 0, int(freeKiB*1024/3), syscall.PROT_READ|syscall.PROT_WRITE,
+	memory, err := syscall.Mmap(-1, 0, int(min(freeKiB*1024/3, 1<<30)), syscall.PROT_READ|syscall.PROT_WRITE,
 		syscall.MAP_PRIVATE|syscall.MAP_ANONYMOUS|syscall.MAP_POPULATE)
 	if err != nil {
 		return err

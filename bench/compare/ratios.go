@@ -2,103 +2,86 @@ package compare
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 
 	"chronik.dev/chronik/bench/internal/rig"
 	"chronik.dev/chronik/bench/load"
 )
 
-// measurement is one run of the load generator against one broker.
+// measurement is one turn of one broker. The costs are those of all its nodes.
 type measurement struct {
-	Broker   string      `json:"broker"`
-	Workload string      `json:"workload"`
-	Round    string      `json:"round"` // a number, or "long"
-	Secs     int         `json:"secs"`
-	Used     [2]float64  `json:"used"` // the broker's CPU seconds and bytes written
-	Result   load.Result `json:"result"`
+	Broker         string      `json:"broker"`
+	Workload       string      `json:"workload"`
+	Result         load.Result `json:"result"`
+	CPUSeconds     float64     `json:"cpu_s"`
+	SystemCalls    float64     `json:"system_calls"`
+	WrittenBytes   float64     `json:"written_bytes"`
+	StartupSeconds float64     `json:"startup_s,omitempty"`
 }
 
 type metric struct {
 	name  string
-	value float64
+	value func(measurement) float64
 }
 
-// metrics returns the metrics by which the workload is compared.
-func (m measurement) metrics() []metric {
-	r := m.Result
-	switch {
-	case m.Workload == "sync64":
-		return []metric{{"rec_s", r.RecordsPerSec}, {"p50_ms", r.P50}}
-	case m.Workload == "sync1":
-		return []metric{{"p50_ms", r.P50}}
-	case m.Workload == "paced":
-		return []metric{{"p99_ms", r.P99}}
-	case isBatch(m.Workload):
-		// The broker's usage includes the load generator's warm-up.
-		produced := r.MBPerSec * 1e6 * float64(m.Secs+load.DefaultWarmupSecs)
-		return []metric{
-			{"mb_s", r.MBPerSec}, {"cpu_s/GB", m.Used[0] / (produced / 1e9)}, {"written", m.Used[1] / produced},
-		}
+var (
+	recordRate = metric{"records/s", func(m measurement) float64 { return m.Result.RecordsPerSec }}
+	byteRate   = metric{"MB/s", func(m measurement) float64 { return m.Result.MBPerSec }}
+	median     = metric{"median latency, ms", func(m measurement) float64 { return m.Result.P50 }}
+	p99        = metric{"p99 latency, ms", func(m measurement) float64 { return m.Result.P99 }}
+	startup    = metric{"startup, s", func(m measurement) float64 { return m.StartupSeconds }}
+)
+
+// withCosts adds the costs of a record, which depend less on the machine's neighbours than rates and latencies do.
+func withCosts(metrics ...metric) []metric {
+	perRecord := func(name string, total func(measurement) float64) metric {
+		return metric{name, func(m measurement) float64 { return total(m) / float64(m.Result.Records) }}
 	}
-	return []metric{{"mb_s", r.MBPerSec}}
+	return append(metrics,
+		perRecord("CPU µs/record", func(m measurement) float64 { return m.CPUSeconds * 1e6 }),
+		perRecord("system calls/record", func(m measurement) float64 { return m.SystemCalls }),
+		perRecord("bytes written/record", func(m measurement) float64 { return m.WrittenBytes }))
 }
 
-// printRatios prints each broker's median and chronik's ratio to it. The ratio is that of the medians. Its spread is
-// that of the ratios within each round.
-func printRatios(measurements []measurement) {
-	var rows []string                                    // workload and metric, in order of first appearance
-	values := map[string]map[string]map[string]float64{} // by row, broker and round
-	for _, m := range measurements {
-		if m.Result.Errors > 0 {
-			fmt.Printf("%s %s round %s: %d errors\n", m.Broker, m.Workload, m.Round, m.Result.Errors)
-		}
-		workload := m.Workload
-		if m.Round == "long" {
-			workload += fmt.Sprintf(", %d s", m.Secs)
-		}
-		for _, metric := range m.metrics() {
-			if metric.value == 0 && m.Result.RecordsPerSec == 0 {
-				continue // no record was acknowledged
-			}
-			row := fmt.Sprintf("%-14s %-8s", workload, metric.name)
-			if values[row] == nil {
-				rows, values[row] = append(rows, row), map[string]map[string]float64{}
-			}
-			if values[row][m.Broker] == nil {
-				values[row][m.Broker] = map[string]float64{}
-			}
-			values[row][m.Broker][m.Round] = metric.value
-		}
+// values returns a metric's value in each round.
+func (t *trial) values(m metric) []float64 {
+	values := make([]float64, len(t.turns))
+	for i, turn := range t.turns {
+		values[i] = m.value(turn)
 	}
-	fmt.Println("\nMedian [min to max], and chronik's value divided by the other broker's. Higher is better for rec_s")
-	fmt.Println("and mb_s; lower is better for latency, CPU seconds per GB, and bytes written per byte produced.")
-	for _, row := range rows {
-		for _, name := range []string{"chronik", "kafka", "kafka-flush", "baseline", "null"} {
-			all := slices.Collect(maps.Values(values[row][name]))
-			if len(all) == 0 {
-				continue
-			}
-			fmt.Printf("%s %-12s %10.2f %s of %d runs", row, name, rig.Median(all), rig.Spread(all), len(all))
-			if name != "chronik" {
-				fmt.Print(formatRatio(values[row]["chronik"], values[row][name]))
+	return values
+}
+
+// printRatios prints each broker's means and chronik's ratios to them.
+func printRatios(trials []*trial) {
+	for _, m := range trials[0].metrics {
+		own := trials[0].values(m)
+		if rig.Mean(own) == 0 {
+			continue // nothing was written, or system calls cannot be counted
+		}
+		for i, t := range trials {
+			values := t.values(m)
+			fmt.Printf("  %-21s %-18s %10.2f", m.name, t.broker.name, rig.Mean(values))
+			if i > 0 && rig.Mean(values) > 0 {
+				fmt.Printf("  %s", rig.PairedRatio(own, values))
 			}
 			fmt.Println()
 		}
 	}
 }
 
-// formatRatio returns chronik's ratio to another broker, or nothing if no round has a value for both.
-func formatRatio(chronik, other map[string]float64) string {
-	var ratios []float64
-	for round, value := range other {
-		if own, ok := chronik[round]; ok && value != 0 {
-			ratios = append(ratios, own/value)
+// printFootprints prints each broker's startup time and memory.
+func (c *comparison) printFootprints() error {
+	fmt.Println()
+	for _, b := range c.brokers {
+		if b.kind == minimalBroker {
+			continue
 		}
+		u, err := rig.ReadUsage(b.pids...)
+		if err != nil {
+			return err
+		}
+		fmt.Printf("%s: startup on an empty directory %d ms; resident memory idle %.0f MiB, peak %.0f MiB\n",
+			b.name, b.startup.Milliseconds(), b.idle.ResidentKiB/1024, u.PeakKiB/1024)
 	}
-	if len(ratios) == 0 {
-		return ""
-	}
-	ratio := rig.Median(slices.Collect(maps.Values(chronik))) / rig.Median(slices.Collect(maps.Values(other)))
-	return fmt.Sprintf(" chronik is %.2fx %s", ratio, rig.Spread(ratios))
+	return nil
 }

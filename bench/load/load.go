@@ -2,6 +2,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,8 +22,8 @@ import (
 	"chronik.dev/chronik/bench/internal/rig"
 )
 
-// DefaultWarmupSecs is how long the producers run before the measurement begins.
-const DefaultWarmupSecs = 3
+// stallTimeout ends a measurement whose broker does not respond.
+const stallTimeout = time.Minute
 
 // Result is the output of a run. Latencies are in milliseconds; only the sync and paced modes have them.
 type Result struct {
@@ -30,6 +31,7 @@ type Result struct {
 	Connections   int     `json:"conns"`
 	Partitions    int     `json:"parts"`
 	Size          int     `json:"size"`
+	Records       int64   `json:"records"`
 	RecordsPerSec float64 `json:"rec_s"`
 	MBPerSec      float64 `json:"mb_s"`
 	Errors        int64   `json:"errs"`
@@ -39,12 +41,15 @@ type Result struct {
 	Max           float64 `json:"max_ms,omitempty"`
 }
 
-type generator struct {
+// Generator keeps its producers connected between measurements.
+type Generator struct {
 	bootstrap, mode, topic, maxVersion       string
 	partitions, replicas, connections        int
 	size, secs, batchBytes, rate, warmupSecs int
 	leaderAck, idempotent                    bool
 
+	clients         []*kgo.Client
+	produce         func(ctx context.Context, client *kgo.Client, id int) // nil in fetch mode
 	value           []byte
 	from, end       time.Time // the measured interval
 	records, failed atomic.Int64
@@ -55,7 +60,30 @@ type generator struct {
 
 // Run runs the subcommand.
 func Run(args []string) error {
-	g := &generator{}
+	ctx := context.Background()
+	g, err := Open(ctx, args)
+	if err != nil {
+		return err
+	}
+	defer g.Close()
+	if g.produce != nil {
+		if _, err := g.Measure(ctx, time.Duration(g.warmupSecs)*time.Second); err != nil {
+			return err
+		}
+	}
+	result, err := g.Measure(ctx, time.Duration(g.secs)*time.Second)
+	if err != nil {
+		return err
+	}
+	if result.Errors > 0 {
+		fmt.Fprintln(os.Stderr, "errors:", result.Errors)
+	}
+	return json.NewEncoder(os.Stdout).Encode(result)
+}
+
+// Open creates a generator, and its topic, from the flags of the subcommand.
+func Open(ctx context.Context, args []string) (*Generator, error) {
+	g := &Generator{}
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
 	flags.StringVar(&g.bootstrap, "b", "127.0.0.1:9092", "bootstrap address")
 	flags.StringVar(&g.mode, "mode", "sync", "sync: one record in flight per connection\nbatch: full batches\n"+
@@ -68,36 +96,64 @@ func Run(args []string) error {
 	flags.IntVar(&g.secs, "secs", 20, "seconds to measure")
 	flags.IntVar(&g.batchBytes, "batch", 65536, "bytes per batch in batch mode")
 	flags.IntVar(&g.rate, "rate", 10000, "records per second in paced mode")
-	flags.IntVar(&g.warmupSecs, "warm", DefaultWarmupSecs, "seconds of warm-up")
+	flags.IntVar(&g.warmupSecs, "warm", 3, "seconds of warm-up")
 	flags.BoolVar(&g.leaderAck, "acks1", false, "use acks=1 instead of acks=all")
 	flags.BoolVar(&g.idempotent, "idem", true, "use idempotent producers")
 	flags.StringVar(&g.maxVersion, "max-version", "", "limit API versions to those of a Kafka release, such as 3.0")
 	rig.Parse(flags, args)
 
 	var err error
-	switch ctx := context.Background(); g.mode {
+	switch g.mode {
 	case "sync":
-		err = g.runProducers(ctx, g.produceSync, kgo.ProducerLinger(0))
+		err = g.openProducers(ctx, g.produceSync, kgo.ProducerLinger(0))
 	case "batch":
-		err = g.runProducers(ctx, g.produceBatches, kgo.ProducerLinger(5*time.Millisecond),
+		err = g.openProducers(ctx, g.produceBatches, kgo.ProducerLinger(5*time.Millisecond),
 			kgo.ProducerBatchMaxBytes(int32(g.batchBytes)), kgo.MaxBufferedRecords(20000))
 	case "paced":
-		err = g.runProducers(ctx, g.producePaced, kgo.ProducerLinger(0))
+		err = g.openProducers(ctx, g.producePaced, kgo.ProducerLinger(0))
 	case "fetch":
-		err = g.fetch(ctx)
 	default:
 		err = fmt.Errorf("unknown mode %q", g.mode)
 	}
-	if err != nil {
-		return err
-	}
-	if failed := g.failed.Load(); failed > 0 {
-		fmt.Fprintln(os.Stderr, "errors:", failed)
-	}
-	return json.NewEncoder(os.Stdout).Encode(g.result())
+	return g, err
 }
 
-func (g *generator) newClient(extra ...kgo.Opt) (*kgo.Client, error) {
+// Close disconnects the producers.
+func (g *Generator) Close() {
+	for _, client := range g.clients {
+		client.Close()
+	}
+}
+
+// Measure produces for a duration and waits for the acknowledgements, or reads the whole topic. The result counts the
+// errors of earlier measurements too.
+func (g *Generator) Measure(ctx context.Context, d time.Duration) (Result, error) {
+	g.records.Store(0)
+	g.latencies = g.latencies[:0]
+	ctx, cancel := context.WithTimeout(ctx, d+stallTimeout)
+	defer cancel()
+	if g.produce == nil {
+		err := g.fetch(ctx)
+		return g.result(), err
+	}
+	// An idempotent producer ignores the context of a record that it has sent.
+	defer context.AfterFunc(ctx, g.Close)()
+	g.from = time.Now()
+	g.end = g.from.Add(d)
+	errs := make([]error, len(g.clients))
+	var wg sync.WaitGroup
+	for id, client := range g.clients {
+		wg.Go(func() {
+			g.produce(context.Background(), client, id)
+			errs[id] = client.Flush(ctx)
+		})
+	}
+	wg.Wait()
+	g.end = time.Now()
+	return g.result(), cmp.Or(ctx.Err(), errors.Join(errs...))
+}
+
+func (g *Generator) newClient(extra ...kgo.Opt) (*kgo.Client, error) {
 	opts := append([]kgo.Opt{
 		kgo.SeedBrokers(g.bootstrap), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -114,8 +170,8 @@ func (g *generator) newClient(extra ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(opts...)
 }
 
-// runProducers creates the topic and calls produce concurrently, once for each connection.
-func (g *generator) runProducers(
+// openProducers creates the topic and a client for each connection.
+func (g *Generator) openProducers(
 	ctx context.Context, produce func(context.Context, *kgo.Client, int), opts ...kgo.Opt,
 ) error {
 	admin, err := g.newClient()
@@ -128,53 +184,42 @@ func (g *generator) runProducers(
 	time.Sleep(time.Second)
 	g.value = make([]byte, g.size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(g.value)
-	g.from = time.Now().Add(time.Duration(g.warmupSecs) * time.Second)
-	g.end = g.from.Add(time.Duration(g.secs) * time.Second)
-	errs := make([]error, g.connections)
-	var wg sync.WaitGroup
-	for id := range g.connections {
-		wg.Go(func() {
-			client, err := g.newClient(opts...)
-			if err == nil {
-				defer client.Close()
-				produce(ctx, client, id)
-				err = client.Flush(ctx)
-			}
-			errs[id] = err
-		})
+	g.produce = produce
+	for range g.connections {
+		client, err := g.newClient(opts...)
+		if err != nil {
+			return err
+		}
+		g.clients = append(g.clients, client)
 	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return nil
 }
 
-func (g *generator) newRecord(partition int) *kgo.Record {
+func (g *Generator) newRecord(partition int) *kgo.Record {
 	return &kgo.Record{Topic: g.topic, Partition: int32(partition % g.partitions), Value: g.value}
 }
 
-// count counts the outcome of a record, and reports whether it succeeded and was sent after the warm-up.
-func (g *generator) count(sent time.Time, err error) bool {
+// count counts the outcome of a record, and reports whether it succeeded.
+func (g *Generator) count(err error) bool {
 	if err != nil {
 		g.failed.Add(1)
-		return false
-	}
-	if !sent.After(g.from) {
 		return false
 	}
 	g.records.Add(1)
 	return true
 }
 
-func (g *generator) addLatencies(ms ...float64) {
+func (g *Generator) addLatencies(ms ...float64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.latencies = append(g.latencies, ms...)
 }
 
-func (g *generator) produceSync(ctx context.Context, client *kgo.Client, id int) {
+func (g *Generator) produceSync(ctx context.Context, client *kgo.Client, id int) {
 	var latencies []float64
 	for time.Now().Before(g.end) {
 		sent := time.Now()
-		if g.count(sent, client.ProduceSync(ctx, g.newRecord(id)).FirstErr()) {
+		if g.count(client.ProduceSync(ctx, g.newRecord(id)).FirstErr()) {
 			latencies = append(latencies, time.Since(sent).Seconds()*1e3)
 		}
 	}
@@ -182,22 +227,21 @@ func (g *generator) produceSync(ctx context.Context, client *kgo.Client, id int)
 }
 
 // produceBatches moves to the next partition every 64 records.
-func (g *generator) produceBatches(ctx context.Context, client *kgo.Client, id int) {
+func (g *Generator) produceBatches(ctx context.Context, client *kgo.Client, id int) {
 	for i := 0; time.Now().Before(g.end); i++ {
-		sent := time.Now()
-		client.Produce(ctx, g.newRecord(id+1+i/64), func(_ *kgo.Record, err error) { g.count(sent, err) })
+		client.Produce(ctx, g.newRecord(id+1+i/64), func(_ *kgo.Record, err error) { g.count(err) })
 	}
 }
 
 // producePaced measures latency from the time at which a record was due, which avoids coordinated omission.
-func (g *generator) producePaced(ctx context.Context, client *kgo.Client, id int) {
+func (g *Generator) producePaced(ctx context.Context, client *kgo.Client, id int) {
 	interval := time.Duration(float64(time.Second) * float64(g.connections) / float64(g.rate))
 	next := time.Now().Add(rand.N(interval))
 	for i := 0; next.Before(g.end); i++ {
 		time.Sleep(time.Until(next))
 		due := next
 		client.Produce(ctx, g.newRecord(id+i), func(_ *kgo.Record, err error) {
-			if g.count(due, err) {
+			if g.count(err) {
 				g.addLatencies(time.Since(due).Seconds() * 1e3)
 			}
 		})
@@ -205,7 +249,7 @@ func (g *generator) producePaced(ctx context.Context, client *kgo.Client, id int
 	}
 }
 
-func (g *generator) fetch(ctx context.Context) error {
+func (g *Generator) fetch(ctx context.Context) error {
 	client, err := g.newClient()
 	if err != nil {
 		return err
@@ -227,17 +271,17 @@ func (g *generator) fetch(ctx context.Context) error {
 	}
 	defer consumer.Close()
 	g.from = time.Now()
-	for g.records.Load() < total {
+	for g.records.Load() < total && ctx.Err() == nil {
 		consumer.PollFetches(ctx).EachRecord(func(*kgo.Record) { g.records.Add(1) })
 	}
 	g.end = time.Now()
-	return nil
+	return ctx.Err()
 }
 
-func (g *generator) result() Result {
+func (g *Generator) result() Result {
 	rate := float64(g.records.Load()) / g.end.Sub(g.from).Seconds()
 	r := Result{
-		Mode: g.mode, Connections: g.connections, Partitions: g.partitions, Size: g.size,
+		Mode: g.mode, Connections: g.connections, Partitions: g.partitions, Size: g.size, Records: g.records.Load(),
 		RecordsPerSec: rate, MBPerSec: rate * float64(g.size) / 1e6, Errors: g.failed.Load(),
 	}
 	if len(g.latencies) > 0 {

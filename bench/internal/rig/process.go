@@ -55,6 +55,15 @@ func (p *Process) Kill() { _ = p.process.Kill() }
 // Stop sends SIGTERM and waits for the process to exit, unless it has already exited.
 func (p *Process) Stop() { _ = p.process.Stop(nodeTimeout) }
 
+// KafkaPID returns the process ID of a node that test/kafka/kafka has started in dir.
+func KafkaPID(dir string, id int) (int, error) {
+	text, err := os.ReadFile(fmt.Sprintf("%s/node%d.pid", dir, id))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(string(text)))
+}
+
 // Usage is the resource usage of processes since they started.
 type Usage struct {
 	User, System         float64 // CPU seconds

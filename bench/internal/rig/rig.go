@@ -76,6 +76,9 @@ func (r *Rig) Close() {
 // Interrupted reports whether the run has received SIGINT or SIGTERM.
 func (r *Rig) Interrupted() bool { return r.ctx.Err() != nil }
 
+// Context returns a context that ends with the run.
+func (r *Rig) Context() context.Context { return r.ctx }
+
 // Path returns a path inside the temporary directory.
 func (r *Rig) Path(name string) string { return filepath.Join(r.Dir, name) }
 
