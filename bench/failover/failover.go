@@ -1,8 +1,8 @@
-// Package failover measures how long a partition acknowledges no writes after its leader is killed.
+// Package failover measures how long a partition acknowledges no writes after its leader is killed or falls silent.
 //
-// It alternates between chronik and, optionally, Apache Kafka. Both have three nodes, replication factor 3 and
+// It alternates between builds of chronik and, optionally, Apache Kafka. All have three nodes, replication factor 3 and
 // min.insync.replicas=2. Six idempotent producers write with acks=all throughout. Every replica is back in the ISR
-// before the next kill.
+// before the next fault.
 package failover
 
 import (
@@ -10,6 +10,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/bench/internal/rig"
 	"chronik.dev/chronik/test/harness/ledger"
@@ -32,38 +34,53 @@ const (
 	topic       = "failover"
 	partitions  = 6
 	waitTimeout = 2 * time.Minute // for each wait
-	pause       = 3 * time.Millisecond
 )
+
+type options struct {
+	bins, kafka             string
+	rounds, port            int
+	silent                  bool
+	calm, interval, timeout time.Duration
+}
 
 // cluster is a chronik or Kafka cluster under test.
 type cluster struct {
+	*options
 	name    string
+	pid     func(node int32) (int, error)
 	seeds   []string
 	kill    func(node int32) error
 	restore func() error // restarts the killed node
 	stop    func() error
 
-	admin   *kadm.Client
-	ledger  *ledger.Ledger
-	load    *ledger.Load
-	outages []time.Duration
+	client *kgo.Client
+	admin  *kadm.Client
+	ledger *ledger.Ledger
+	load   *ledger.Load
+
+	replacements, outages []float64 // in seconds
 }
 
 // Run runs the subcommand.
 func Run(args []string) error {
 	flags := flag.NewFlagSet("failover", flag.ExitOnError)
-	bin := flags.String("bin", "./chronik", "chronik binary")
-	kafka := flags.String("kafka", "", "launcher for Apache Kafka, such as test/kafka/kafka; empty skips Kafka")
-	rounds := flags.Int("rounds", 5, "leader kills per cluster")
-	port := flags.Int("base-port", 19092,
-		"first of nine ports on 127.0.0.1 for chronik; Kafka's ports start 100 higher")
+	o := &options{}
+	flags.StringVar(&o.bins, "bin", "./chronik", "chronik binaries, separated by commas")
+	flags.StringVar(&o.kafka, "kafka", "", "launcher for Apache Kafka, such as test/kafka/kafka; empty skips Kafka")
+	flags.IntVar(&o.rounds, "rounds", 5, "faults per cluster")
+	flags.BoolVar(&o.silent, "silent", false, "pause the leader with SIGSTOP, which closes no connection")
+	flags.DurationVar(&o.calm, "calm", 0, "first count the elections during this time without faults")
+	flags.DurationVar(&o.interval, "interval", 3*time.Millisecond, "time between two records of a producer")
+	flags.DurationVar(&o.timeout, "request-timeout", 3*time.Second, "when a producer abandons a silent node")
+	flags.IntVar(&o.port, "base-port", 19092,
+		"first of nine ports on 127.0.0.1; each further cluster's ports start 100 higher")
 	rig.Parse(flags, args)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return run(ctx, *bin, *kafka, *rounds, *port)
+	return o.run(ctx)
 }
 
-func run(ctx context.Context, bin, kafka string, rounds, port int) (err error) {
+func (o *options) run(ctx context.Context) (err error) {
 	dir, err := os.MkdirTemp("", "failover-")
 	if err != nil {
 		return err
@@ -75,24 +92,32 @@ func run(ctx context.Context, bin, kafka string, rounds, port int) (err error) {
 		}
 		err = errors.Join(err, os.RemoveAll(dir))
 	}()
-	c, err := startChronik(bin, filepath.Join(dir, "chronik"), port)
-	if err != nil {
-		return err
+	for i, bin := range strings.Split(o.bins, ",") {
+		c, err := startChronik(bin, filepath.Join(dir, strconv.Itoa(i)), o.port+100*i)
+		if err != nil {
+			return err
+		}
+		clusters = append(clusters, c)
 	}
-	clusters = append(clusters, c)
-	if kafka != "" {
-		k, err := startKafka(kafka, filepath.Join(dir, "kafka"), port+100)
+	if o.kafka != "" {
+		k, err := startKafka(o.kafka, filepath.Join(dir, "kafka"), o.port+100*len(clusters))
 		if err != nil {
 			return err
 		}
 		clusters = append(clusters, k)
 	}
 	for _, c := range clusters {
+		c.options = o
 		if err := c.startLoad(ctx); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	for range rounds {
+	if o.calm > 0 {
+		if err := node.InParallel(clusters, func(c *cluster) error { return c.countElections(ctx) }); err != nil {
+			return err
+		}
+	}
+	for range o.rounds {
 		for _, c := range clusters {
 			if err := c.round(ctx); err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
@@ -101,10 +126,10 @@ func run(ctx context.Context, bin, kafka string, rounds, port int) (err error) {
 	}
 	for _, c := range clusters {
 		c.load.Finish()
-		slices.Sort(c.outages)
-		fmt.Printf("%s: %d leader kills, longest outage of a partition: median %d ms [%d to %d]\n", c.name,
-			len(c.outages), c.outages[len(c.outages)/2].Milliseconds(),
-			c.outages[0].Milliseconds(), c.outages[len(c.outages)-1].Milliseconds())
+		if o.rounds > 0 {
+			fmt.Printf("%s: medians of %d faults: new leaders after %.2f s %s; longest outage %.2f s %s\n", c.name, o.rounds,
+				rig.Median(c.replacements), rig.Spread(c.replacements), rig.Median(c.outages), rig.Spread(c.outages))
+		}
 	}
 	return nil
 }
@@ -121,7 +146,8 @@ func startChronik(bin, dir string, port int) (*cluster, error) {
 	}
 	var killed *node.Node
 	return &cluster{
-		name: "chronik", seeds: nodes.Seeds,
+		name: filepath.Base(bin), seeds: nodes.Seeds,
+		pid:     func(id int32) (int, error) { return nodes.Nodes[id-1].PID(), nil },
 		kill:    func(id int32) error { killed = nodes.Nodes[id-1]; return killed.Kill() },
 		restore: func() error { return nodes.Start(killed) },
 		stop:    func() error { return node.InParallel(nodes.Nodes, (*node.Node).Kill) },
@@ -139,6 +165,7 @@ func startKafka(launcher, dir string, port int) (*cluster, error) {
 	start := func() error { return launch("start", dir, "--nodes", "3", "--port", strconv.Itoa(port)) }
 	c := &cluster{
 		name: "Apache Kafka",
+		pid:  func(id int32) (int, error) { return rig.KafkaPID(dir, int(id)) },
 		kill: func(id int32) error { return launch("kill", dir, strconv.Itoa(int(id))) },
 		stop: func() error { return launch("kill", dir) },
 	}
@@ -156,7 +183,7 @@ func (c *cluster) startLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.admin = kadm.NewClient(client)
+	c.client, c.admin = client, kadm.NewClient(client)
 	minISR := "2"
 	// until all brokers have registered
 	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(200 * time.Millisecond) {
@@ -170,23 +197,83 @@ func (c *cluster) startLoad(ctx context.Context) error {
 	}
 	c.ledger = ledger.New()
 	c.load = &ledger.Load{
-		Ledger: c.ledger, Seeds: c.seeds, Topic: topic, Partitions: partitions, Pause: pause, Name: "failover-",
-		RequestTimeout: 3 * time.Second,
+		Ledger: c.ledger, Seeds: c.seeds, Topic: topic, Partitions: partitions, Pause: c.interval, Name: "failover-",
+		RequestTimeout: c.timeout,
 	}
 	return c.load.Start(partitions)
 }
 
-// round kills the leader of partition 0, records the longest outage of any partition, and restarts the node.
-func (c *cluster) round(ctx context.Context) error {
-	leader, err := c.awaitFullISR(ctx)
+// countElections prints how many leader epochs begin while no fault is injected.
+func (c *cluster) countElections(ctx context.Context) error {
+	before, err := c.awaitFullISR(ctx)
 	if err != nil {
 		return err
 	}
-	time.Sleep(2 * time.Second)
-	c.ledger.ResetAckGaps()
-	if err := c.kill(leader); err != nil {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(c.calm):
+	}
+	after, err := c.awaitFullISR(ctx)
+	if err != nil {
 		return err
 	}
+	var elections int32
+	for index, p := range after {
+		elections += p.LeaderEpoch - before[index].LeaderEpoch
+	}
+	fmt.Printf("%s: %d leader elections in %v without faults\n", c.name, elections, c.calm)
+	return nil
+}
+
+// fail kills or pauses a node, and returns the function that brings it back.
+func (c *cluster) fail(id int32) (restore func() error, err error) {
+	if !c.silent {
+		return c.restore, c.kill(id)
+	}
+	pid, err := c.pid(id)
+	if err != nil {
+		return nil, err
+	}
+	return func() error { return syscall.Kill(pid, syscall.SIGCONT) }, syscall.Kill(pid, syscall.SIGSTOP)
+}
+
+// awaitReplacement waits until another node reports a new leader for every partition of a failed one.
+func (c *cluster) awaitReplacement(ctx context.Context, failed int32) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	waits := func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == failed || p.Leader < 0 }
+	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new(topic)}}}
+		resp, err := req.RequestWith(ctx, c.client.Broker(int(failed%3+1)))
+		if err == nil && resp.Topics[0].ErrorCode == 0 && !slices.ContainsFunc(resp.Topics[0].Partitions, waits) {
+			return nil
+		}
+	}
+	return fmt.Errorf("node %d was not replaced: %w", failed, ctx.Err())
+}
+
+// round makes the leader of a random partition fail, records the longest outage of any partition, and restores the
+// node.
+func (c *cluster) round(ctx context.Context) error {
+	time.Sleep(2 * time.Second)
+	parts, err := c.awaitFullISR(ctx)
+	if err != nil {
+		return err
+	}
+	leader := parts[rand.Int32N(partitions)].Leader
+	// The random part keeps the faults from falling into step with the heartbeats.
+	time.Sleep(time.Second + rand.N(time.Second))
+	c.ledger.ResetAckGaps()
+	restore, err := c.fail(leader)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	if err := c.awaitReplacement(ctx, leader); err != nil {
+		return err
+	}
+	replaced := time.Since(began).Seconds()
 	time.Sleep(time.Second)
 	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		if quiet, part := c.ledger.CurrentAckGap(); quiet < 500*time.Millisecond {
@@ -196,13 +283,13 @@ func (c *cluster) round(ctx context.Context) error {
 		}
 	}
 	outage, _ := c.ledger.LongestAckGap()
-	c.outages = append(c.outages, outage)
-	fmt.Printf("%s: node %d killed, unavailable for %d ms\n", c.name, leader, outage.Milliseconds())
-	return c.restore()
+	c.replacements, c.outages = append(c.replacements, replaced), append(c.outages, outage.Seconds())
+	fmt.Printf("%s: node %d replaced after %.2f s; unavailable for %.2f s\n", c.name, leader, replaced, outage.Seconds())
+	return restore()
 }
 
-// awaitFullISR waits until every replica is in the ISR, and returns the leader of partition 0.
-func (c *cluster) awaitFullISR(ctx context.Context) (leader int32, err error) {
+// awaitFullISR waits until every replica is in the ISR, and returns the partitions.
+func (c *cluster) awaitFullISR(ctx context.Context) (_ kadm.PartitionDetails, err error) {
 	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
 		topics, listErr := c.admin.ListTopics(ctx, topic)
 		if err = listErr; err != nil {
@@ -214,8 +301,8 @@ func (c *cluster) awaitFullISR(ctx context.Context) (leader int32, err error) {
 			inSync = inSync && len(p.ISR) == 3 && p.Leader >= 0
 		}
 		if inSync {
-			return parts[0].Leader, nil
+			return parts, nil
 		}
 	}
-	return 0, errors.Join(errors.New("not every replica is in sync"), err)
+	return nil, errors.Join(errors.New("not every replica is in sync"), err)
 }
