@@ -197,8 +197,12 @@ func (b *benchmark) measureManyPartitions() error {
 			if err := b.createManyPartitions(c); err != nil {
 				return err
 			}
-			// The first run is a warm-up, and measures the memory without an archive.
-			if _, err := b.produce(c, "many", b.secs, workload); err != nil || i == 0 {
+			// Both clusters get the same records, because their tails and producer states grow with them.
+			if _, err := b.produce(c, "many", b.secs, workload); err != nil {
+				return err
+			}
+			if i == 0 {
+				_, err := b.produce(c, "many", 3*b.secs, workload)
 				return err
 			}
 			w := b.watch(c)
