@@ -38,6 +38,8 @@ type cluster struct {
 	nodes []*node
 	lag   time.Duration
 
+	fullDisk atomic.Int32 // the node whose disk is full, or 0
+
 	mu    sync.Mutex
 	meta  *metadata.State
 	index uint64
@@ -170,6 +172,7 @@ func (n *node) start() {
 		ElectLeaders: func(_ context.Context, e *metapb.ElectLeaders) (metadata.Result, error) {
 			return c.command(n, e), nil
 		},
+		IsDiskFull: func(id int32) bool { return c.fullDisk.Load() == id },
 		SaveTruncated: func(_ *partition.Log, t Truncation) error {
 			n.savedTruncation.Store(&t)
 			return nil
