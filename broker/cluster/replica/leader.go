@@ -149,7 +149,7 @@ func (l *partitionLink) fillAsLeader(f *frame) {
 	}
 	// The read may wait for the disk, so mu is not held. The session may end meanwhile: the message carries the session
 	// in which it was read, and the follower drops it if that is no longer current.
-	x, err := p.log.ReadExcerpt(at.Offset, maxBytes)
+	x, err := p.log.ReadExcerptInto(at.Offset, maxBytes, f.alloc)
 	if err != nil {
 		// An offset out of range is expected: retention has deleted it, or a full disk has rolled back records that
 		// were already sent. In any case, the follower must start a new session.

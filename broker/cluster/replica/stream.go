@@ -14,7 +14,7 @@ import (
 //
 // A conn packs messages into a frame, and sends each frame as one or more fragments.
 type Stream interface {
-	// Send sends the concatenation of buffers as one fragment. The caller never modifies the buffers afterwards. Send
+	// Send sends the concatenation of buffers as one fragment. The caller may reuse the buffers afterwards. Send
 	// blocks while the other side does not read.
 	Send(buffers ...[]byte) error
 	// Recv returns the next fragment, which is valid until the next call.
@@ -108,6 +108,7 @@ func (c *conn) wakeSender() {
 
 // runSender sends frames until the stream closes. fill adds the pending messages of one link to a frame.
 func (c *conn) runSender(fill func(*partitionLink, *frame)) error {
+	f := &frame{}
 	for {
 		select {
 		case <-c.done:
@@ -116,7 +117,7 @@ func (c *conn) runSender(fill func(*partitionLink, *frame)) error {
 		}
 		// One wakeup may stand for many queued items, so send until the queue is empty.
 		for {
-			f := c.buildFrame(fill)
+			c.buildFrame(f, fill)
 			if f.size == 0 {
 				break
 			}
@@ -127,9 +128,9 @@ func (c *conn) runSender(fill func(*partitionLink, *frame)) error {
 	}
 }
 
-// buildFrame builds one frame from the queued responses and links.
-func (c *conn) buildFrame(fill func(*partitionLink, *frame)) *frame {
-	f := &frame{}
+// buildFrame replaces the content of f with the queued responses and links.
+func (c *conn) buildFrame(f *frame, fill func(*partitionLink, *frame)) {
+	f.reset()
 	for f.size < targetFrameSize {
 		c.mu.Lock()
 		responses := c.responses
@@ -152,7 +153,6 @@ func (c *conn) buildFrame(fill func(*partitionLink, *frame)) *frame {
 			break
 		}
 	}
-	return f
 }
 
 // send sends a frame, which is the concatenation of buffers, in fragments of at most maxFragmentSize bytes. The first
@@ -204,14 +204,17 @@ func (c *conn) recv() ([]byte, error) {
 }
 
 // runReceiver passes every message to handle, until the stream closes or a message is malformed. It returns that error.
+// handle must not keep the message, which is reused.
 func (c *conn) runReceiver(handle func(*message)) error {
+	var m message
+	var ok bool
 	for {
 		b, err := c.recv()
 		if err != nil {
 			return err
 		}
 		r := reader{Reader: binread.New(b)}
-		for m, ok := r.next(); ok; m, ok = r.next() {
+		for m, ok = r.next(); ok; m, ok = r.next() {
 			handle(&m)
 		}
 		if r.Failed() {

@@ -66,12 +66,36 @@ type dataMessage struct {
 }
 
 // frame collects messages as a list of byte slices, so that a Stream can send batches without copying them. Batches
-// that were added must never be modified.
+// that were added must not be modified before the frame is sent.
 type frame struct {
-	pieces [][]byte
-	size   int
-	b      []byte // buffer for all fields except batches
-	from   int    // offset in b of the piece that is being built
+	pieces  [][]byte
+	size    int
+	b       []byte // buffer for all fields except batches
+	from    int    // offset in b of the piece that is being built
+	records []byte // buffer for the batches; see alloc
+}
+
+// maxRecordBuffer limits frame.records. It holds a full frame, unless that ends with an unusually large batch.
+const maxRecordBuffer = 2 * targetFrameSize
+
+// alloc returns n bytes for batches, which are valid until reset.
+func (f *frame) alloc(n int) []byte {
+	if n > maxRecordBuffer {
+		return make([]byte, n)
+	}
+	if cap(f.records)-len(f.records) < n {
+		// The pieces keep the previous buffer alive.
+		f.records = make([]byte, 0, min(2*cap(f.records)+n, maxRecordBuffer))
+	}
+	from := len(f.records)
+	f.records = f.records[:from+n]
+	return f.records[from : from+n : from+n]
+}
+
+// reset empties a frame that has been sent, and keeps its buffers.
+func (f *frame) reset() {
+	clear(f.pieces)
+	*f = frame{pieces: f.pieces[:0], b: f.b[:0], records: f.records[:0]}
 }
 
 func (f *frame) addHeader(kind byte, id ident.TopicPartition, s Session) {

@@ -14,13 +14,20 @@ import (
 // batches, at least one, and includes records that are not fsynced yet. An excerpt whose End is 0 means that the
 // follower is caught up.
 func (l *Log) ReadExcerpt(from int64, maxBytes int) (Excerpt, error) {
+	return l.ReadExcerptInto(from, maxBytes, nil)
+}
+
+// ReadExcerptInto is ReadExcerpt with a ReadRequest.Alloc.
+func (l *Log) ReadExcerptInto(from int64, maxBytes int, alloc func(n int) []byte) (Excerpt, error) {
 	for {
 		l.mu.Lock()
 		// The generation, which counts rollbacks, is read together with the log end, because Read runs without mu and a
 		// rollback may intervene.
 		start, end, epochs, generation := l.logStart, l.logEnd, l.epochs, l.generation
 		l.mu.Unlock()
-		r := ReadRequest{Offset: max(from, start), UpTo: end, MaxBytes: maxBytes, AtLeastOne: true, Unsynced: true}
+		r := ReadRequest{
+			Offset: max(from, start), UpTo: end, MaxBytes: maxBytes, AtLeastOne: true, Unsynced: true, Alloc: alloc,
+		}
 		batches, err := l.Read(r)
 		if err == nil && from < start && firstOffset(batches, start) != from {
 			// Below the log start only the batch that holds the log start can be read.
