@@ -30,11 +30,10 @@ func inheritedOwner(dir string) (uid, gid int, ok bool) {
 
 // openHost is like os.OpenFile, but gives a newly created file to its inherited owner.
 func openHost(name string, flags int) (*os.File, error) {
-	const mode = 0o644
 	if flags&os.O_CREATE != 0 {
 		if uid, gid, ok := inheritedOwner(filepath.Dir(name)); ok {
 			// O_EXCL ensures that only a new file is chowned, never a link target
-			f, err := os.OpenFile(name, flags|os.O_EXCL, mode)
+			f, err := openRegular(name, flags|os.O_EXCL)
 			if err == nil {
 				_ = f.Chown(uid, gid) // not every file system supports owners
 			}
@@ -43,7 +42,20 @@ func openHost(name string, flags int) (*os.File, error) {
 			}
 		}
 	}
-	return os.OpenFile(name, flags, mode)
+	return openRegular(name, flags)
+}
+
+// openRegular is like os.OpenFile, but saves the four system calls with which that tries to poll a regular file.
+func openRegular(name string, flags int) (*os.File, error) {
+	for {
+		fd, err := syscall.Open(name, flags|syscall.O_CLOEXEC, 0o644)
+		if err == nil {
+			return os.NewFile(uintptr(fd), name), nil
+		}
+		if err != syscall.EINTR {
+			return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+		}
+	}
 }
 
 // mkdir is like os.Mkdir, but gives the directory to its inherited owner.

@@ -63,7 +63,7 @@ func (l *Log) createFiles() (err error) {
 			err = errors.Join(err, vfs.RemoveAll(l.env.FS, l.dir))
 		}
 	}()
-	if err := logdir.WriteMetadata(l.env.FS, l.dir, l.id.ID); err != nil {
+	if err := logdir.CreateMetadata(l.env.FS, l.dir, l.id.ID); err != nil {
 		return err
 	}
 	first, err := segment.Create(l.env.FS, l.dir, 0, l.tail.active.index.SegmentOptions())
