@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // text returns the effective value of a key, or "" if it is unset.
@@ -191,8 +192,12 @@ func (c *Config) WALDirectIO() bool {
 func (c *Config) CheckpointBytes() int64 { return c.number("chronik.checkpoint.bytes") }
 
 // CheckpointIntervalMs returns chronik.checkpoint.interval.ms.
-// milliseconds.
 func (c *Config) CheckpointIntervalMs() int64 { return c.number("chronik.checkpoint.interval.ms") }
+
+// Lease returns chronik.lease.ms.
+func (c *Config) Lease() time.Duration {
+	return time.Duration(c.number("chronik.lease.ms")) * time.Millisecond
+}
 
 // BypassesWAL reports whether chronik.local.copies lets a topic's large batches bypass the WAL.
 func (c *Config) BypassesWAL(replicated bool) bool {

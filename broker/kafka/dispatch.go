@@ -66,7 +66,7 @@ func syncHandler[Q kmsg.Request](fn func(ca *call, req Q) kmsg.Response) func(*c
 // request runs anyway: the node's lease has expired by then, so the response says that the node is not the leader.
 func withCurrentMetadata(run func(*call, []byte) error) func(*call, []byte) error {
 	return func(ca *call, body []byte) error {
-		ctx, cancel := context.WithTimeout(ca.conn.ctx, metadataConfirmTimeout)
+		ctx, cancel := context.WithTimeout(ca.conn.ctx, ca.conn.server.broker.Config().Lease()+metadataConfirmMargin)
 		defer cancel()
 		if err := ca.conn.server.broker.ConfirmLeadership(ctx); err != nil {
 			ca.conn.server.log.Debug("cannot confirm that the metadata is current", "error", err)
@@ -75,8 +75,8 @@ func withCurrentMetadata(run func(*call, []byte) error) func(*call, []byte) erro
 	}
 }
 
-// metadataConfirmTimeout must be longer than a node's lease.
-const metadataConfirmTimeout = 3 * time.Second
+// metadataConfirmMargin is how much longer than the node's lease a request waits for the controller.
+const metadataConfirmMargin = 1500 * time.Millisecond
 
 // asyncHandler returns the run function for a handler that calls done exactly once, from any goroutine.
 func asyncHandler[Q kmsg.Request](fn func(ca *call, req Q, done func(kmsg.Response))) func(*call, []byte) error {

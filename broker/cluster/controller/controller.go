@@ -1,8 +1,8 @@
 // Package controller detects failed nodes and fences them, using leases.
 //
 // Every node sends heartbeats to the active controller, which is the leader of the controller quorum. A granted
-// heartbeat lets the node serve for LeaseDuration, counted from when it was sent. The active controller fences a node
-// whose lease has expired, so that other replicas take over its partitions. A node that is cut off by a network
+// heartbeat lets the node serve for its own chronik.lease.ms, counted from when it was sent. The active controller
+// fences a node whose lease has expired, so that other replicas take over. A node that is cut off by a network
 // partition has therefore stopped serving before it is replaced, and no synchronized clocks are needed. A reset
 // connection suggests that a process has exited: that node is fenced after DisconnectGrace, unless it sends another
 // heartbeat.
@@ -17,6 +17,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -29,20 +30,21 @@ import (
 )
 
 const (
-	// LeaseDuration is how long a node may serve after it sent a heartbeat that was granted.
-	LeaseDuration = 2 * time.Second
+	// LegacyLease is the lease of a node whose release does not announce a duration.
+	LegacyLease = 2 * time.Second
 	// DisconnectGrace is how long a node has to send a heartbeat after its connection was lost.
 	DisconnectGrace = 300 * time.Millisecond
 
 	checkInterval     = 100 * time.Millisecond // time between two checks of all leases
 	fastCheckInterval = 20 * time.Millisecond  // the same while a node is disconnected
-	pauseThreshold    = LeaseDuration / 4      // a longer gap between checks means that this process was paused
+	pauseThreshold    = 500 * time.Millisecond // a longer gap between checks means that this process was paused
 	disconnectExpiry  = 5 * time.Second        // a standby controller discards a disconnect after this long
 	proposalTimeout   = time.Second            // time allowed for a command to be committed
 )
 
 // Options connects a Controller to its node. All fields except Logger are required.
 type Options struct {
+	Lease time.Duration // chronik.lease.ms of this node
 	// IsLeader reports whether this node is the active controller, and returns the Raft term.
 	IsLeader func() (term uint64, leads bool)
 	// ConfirmLeadership returns once a majority has confirmed the current leader, and Image includes everything that
@@ -75,10 +77,11 @@ type Controller struct {
 
 // lease is the state of one registered, unfenced node.
 type lease struct {
-	epoch          int64     // broker epoch
-	lastHeartbeat  time.Time // time of the last heartbeat, or when the controller started waiting for one
-	disconnectedAt time.Time // when its connection was lost; reset to zero by a heartbeat
-	fencing        bool      // the controller has decided to fence the node, and grants it no more leases
+	epoch          int64         // broker epoch
+	duration       time.Duration // as the node has announced it, or 0
+	lastHeartbeat  time.Time     // time of the last heartbeat, or when the controller started waiting for one
+	disconnectedAt time.Time     // when its connection was lost; reset to zero by a heartbeat
+	fencing        bool          // the controller has decided to fence the node, and grants it no more leases
 }
 
 // New starts a Controller. The caller must Close it.
@@ -143,7 +146,19 @@ func (c *Controller) HandleHeartbeat(ctx context.Context, node int32, brokerEpoc
 	if !leads || currentTerm != term || l == nil || l.epoch != brokerEpoch || l.fencing {
 		return 0, nil
 	}
-	return LeaseDuration, nil
+	return cmp.Or(l.duration, LegacyLease), nil
+}
+
+// SetLeaseDuration records the chronik.lease.ms that a node has announced. Call it before HandleHeartbeat, and on every
+// node, so that the next active controller knows how long the leases of its predecessor last.
+func (c *Controller) SetLeaseDuration(node int32, d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.syncLeasesLocked(c.opts.Image())
+	// The setting changes only with a restart, which begins a new lease. Until then, the longest value is the safe one.
+	if l := c.leases[node]; l != nil {
+		l.duration = max(l.duration, d)
+	}
 }
 
 // ReportDisconnect records that the connection to a node was reset or refused. Call it on every node: if the active
@@ -228,7 +243,9 @@ func (c *Controller) findExpired(image *metadata.Image) (expired map[int32]int64
 	c.term, c.lastCheck = term, now
 	expired = map[int32]int64{}
 	for id, l := range c.leases {
-		disconnected, leaseExpired := !l.disconnectedAt.IsZero(), now.Sub(l.lastHeartbeat) > LeaseDuration
+		// A node that has announced nothing yet runs an earlier release, or presumably has this node's setting.
+		duration := cmp.Or(l.duration, max(LegacyLease, c.opts.Lease))
+		disconnected, leaseExpired := !l.disconnectedAt.IsZero(), now.Sub(l.lastHeartbeat) > duration
 		switch {
 		case !leads && disconnected && now.Sub(l.disconnectedAt) > disconnectExpiry:
 			// A standby controller may never get the heartbeat that would clear the report. If it kept the report, it

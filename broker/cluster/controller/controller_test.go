@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,11 +30,14 @@ type cluster struct {
 	cut         map[int32]bool // nodes that can neither send nor receive
 	controllers map[int32]*Controller
 	keepers     map[int32]*LeaseKeeper
-	registered  map[int32]int // how often each node has registered again
+	registered  map[int32]int           // how often each node has registered again
+	leases      map[int32]time.Duration // what the nodes announce in place of testLease
 	balance     func() bool
 	full        map[int32]bool // nodes with a full disk
 	commitDelay time.Duration  // how long a Controller's command takes to commit
 }
+
+const testLease = 1500 * time.Millisecond
 
 var nodes = []int32{7, 11, 42}
 
@@ -63,6 +67,7 @@ func startCluster(t *testing.T) *cluster {
 	c.commit(create)
 	for _, n := range nodes {
 		c.controllers[n] = New(Options{
+			Lease:             testLease,
 			IsLeader:          func() (uint64, bool) { return c.leads(n) },
 			ConfirmLeadership: func(context.Context) error { return c.confirm(n) },
 			Image:             c.state.Image,
@@ -101,6 +106,7 @@ func startCluster(t *testing.T) *cluster {
 
 func (c *cluster) startKeeper(n int32) {
 	c.keepers[n] = NewLeaseKeeper(LeaseKeeperOptions{NodeID: n, Directory: id(n), Image: c.state.Image,
+		Lease:     cmp.Or(c.leaseOf(n), LegacyLease),
 		Heartbeat: func(ctx context.Context, epoch int64) (time.Duration, error) { return c.heartbeat(ctx, n, epoch) },
 		Register: func(context.Context) error {
 			if c.isCut(n) {
@@ -168,7 +174,19 @@ func (c *cluster) heartbeat(ctx context.Context, n int32, epoch int64) (time.Dur
 		<-ctx.Done()
 		return 0, ctx.Err()
 	}
+	for _, other := range c.controllers {
+		other.SetLeaseDuration(n, c.leaseOf(n))
+	}
 	return c.controllers[to].HandleHeartbeat(ctx, n, epoch)
+}
+
+func (c *cluster) leaseOf(n int32) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d, ok := c.leases[n]; ok {
+		return d
+	}
+	return testLease
 }
 
 func (c *cluster) set(change func()) {
@@ -205,7 +223,7 @@ func checkBetween(t *testing.T, what string, got, least, most time.Duration) {
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
-		time.Sleep(heartbeatInterval)
+		time.Sleep(time.Second)
 		for range 600 {
 			for _, n := range nodes {
 				if !c.keepers[n].HoldsLease() || c.fenced(n) {
@@ -215,14 +233,14 @@ func TestSilence(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		c.set(func() { c.cut[42] = true })
-		checkBetween(t, "silence", c.untilFenced(42, true), LeaseDuration-heartbeatInterval,
-			LeaseDuration+2*checkInterval)
+		checkBetween(t, "silence", c.untilFenced(42, true), testLease-heartbeatInterval,
+			testLease+2*checkInterval)
 		time.Sleep(time.Minute)
 		if c.registered[42] != 0 || c.keepers[42].HoldsLease() {
 			t.Error("a node that is cut off registers, or serves")
 		}
 		c.set(func() { c.cut[42] = false })
-		time.Sleep(2 * heartbeatInterval)
+		time.Sleep(time.Second)
 		if c.fenced(42) || !c.keepers[42].HoldsLease() || c.registered[42] != 1 || len(c.registered) != 1 {
 			t.Errorf("a node is back, fenced %t, registered %v", c.fenced(42), c.registered)
 		}
@@ -233,12 +251,12 @@ func TestSilence(t *testing.T) {
 func TestTooLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t)
-		c.commitDelay = LeaseDuration / 2
+		c.commitDelay = testLease / 2
 		time.Sleep(time.Second)
 		c.set(func() { c.cut[42] = true })
-		time.Sleep(LeaseDuration + 2*checkInterval)
+		time.Sleep(testLease + 2*checkInterval)
 		c.set(func() { c.cut[42] = false })
-		if took := c.untilFenced(42, true); took > LeaseDuration {
+		if took := c.untilFenced(42, true); took > testLease {
 			t.Errorf("fenced after %v", took)
 		}
 	})
@@ -258,7 +276,7 @@ func TestLostConnection(t *testing.T) {
 		c.controllers[7].ReportDisconnect(11)
 		epoch := c.state.Image().Brokers[11].Epoch
 		time.Sleep(DisconnectGrace / 2)
-		if lease, err := c.heartbeat(t.Context(), 11, epoch); err != nil || lease != LeaseDuration {
+		if lease, err := c.heartbeat(t.Context(), 11, epoch); err != nil || lease != testLease {
 			t.Fatalf("lease %v, %v", lease, err)
 		}
 		if time.Sleep(time.Minute); c.fenced(11) || c.registered[11] > 0 {
@@ -297,8 +315,8 @@ func TestNewLeader(t *testing.T) {
 		}
 		c.keepers[42].Close()
 		c.set(func() { c.leader, c.term = 11, 2 })
-		checkBetween(t, "silence under a new leader", c.untilFenced(42, true), LeaseDuration,
-			LeaseDuration+3*checkInterval)
+		checkBetween(t, "silence under a new leader", c.untilFenced(42, true), testLease,
+			testLease+3*checkInterval)
 		if c.fenced(7) || !c.keepers[7].HoldsLease() || !c.keepers[11].HoldsLease() {
 			t.Error("nodes that send heartbeats were fenced")
 		}
@@ -318,7 +336,7 @@ func TestNoQuorum(t *testing.T) {
 		c := startCluster(t)
 		time.Sleep(time.Second)
 		c.set(func() { c.cut[7] = true })
-		time.Sleep(LeaseDuration)
+		time.Sleep(testLease)
 		for _, n := range nodes {
 			if c.keepers[n].HoldsLease() || c.fenced(n) {
 				t.Errorf("node %d serves, or is fenced", n)
@@ -468,4 +486,42 @@ func TestMemory(t *testing.T) {
 	if err := later.Decode(make([]byte, 33)); err == nil {
 		t.Error("a truncated file is accepted")
 	}
+}
+
+// TestLeaseOfEachNode restarts a node with another chronik.lease.ms, or with a release that announces none. Neither
+// the active controller nor its successor may fence the node while it holds its lease.
+func TestLeaseOfEachNode(t *testing.T) {
+	for _, announced := range []time.Duration{0, time.Second, 10 * time.Second} {
+		for _, successor := range []int32{7, 11} {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t)
+				c.keepers[42].Close()
+				c.set(func() { c.leases = map[int32]time.Duration{42: announced} })
+				c.register(42)
+				c.startKeeper(42)
+				time.Sleep(time.Minute)
+				c.set(func() {
+					c.cut[42] = true
+					if c.leader != successor {
+						c.leader, c.term = successor, 2
+					}
+				})
+				want := cmp.Or(announced, LegacyLease)
+				checkBetween(t, "silence", c.untilFenced(42, true), want-heartbeatInterval, want+3*checkInterval)
+			})
+		}
+	}
+}
+
+// TestLegacyControllerGrantsTooMuch checks that a node serves no longer than it has announced.
+func TestLegacyControllerGrantsTooMuch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := NewLeaseKeeper(LeaseKeeperOptions{
+			NodeID: 7, Directory: id(7), Lease: testLease, Image: startCluster(t).state.Image,
+			Heartbeat: func(context.Context, int64) (time.Duration, error) { return LegacyLease, nil },
+		})
+		defer k.Close()
+		time.Sleep(time.Millisecond)
+		checkBetween(t, "expiry", -k.ExpiredFor(), testLease-time.Millisecond, testLease)
+	})
 }

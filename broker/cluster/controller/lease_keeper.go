@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	heartbeatInterval    = 500 * time.Millisecond // time between two heartbeats
+	heartbeatInterval    = 300 * time.Millisecond // time between two heartbeats
 	minHeartbeatInterval = DisconnectGrace / 3    // the same while connections are being lost
 )
 
 // LeaseKeeperOptions connects a LeaseKeeper to its node. All fields except Logger are required.
 type LeaseKeeperOptions struct {
 	NodeID    int32
-	Directory [16]byte // ID of the node's data directory
+	Lease     time.Duration // chronik.lease.ms
+	Directory [16]byte      // ID of the node's data directory
 	Image     func() *metadata.Image
 	// Heartbeat sends a heartbeat to the active controller, and returns the result of Controller.HandleHeartbeat there.
 	Heartbeat func(ctx context.Context, brokerEpoch int64) (time.Duration, error)
@@ -122,12 +123,14 @@ func (k *LeaseKeeper) sendHeartbeat() {
 	// The lease counts from before the request is sent, and the controller counts from when it arrives. So the lease
 	// always expires here first.
 	sent := time.Since(k.startTime)
-	ctx, cancel := context.WithTimeout(k.ctx, LeaseDuration)
+	ctx, cancel := context.WithTimeout(k.ctx, k.opts.Lease)
 	defer cancel()
 	granted, err := k.opts.Heartbeat(ctx, epoch)
 	if err != nil || granted <= 0 {
 		return
 	}
+	// A controller of an earlier release grants LegacyLease, but its successor may wait only for the announced time.
+	granted = min(granted, k.opts.Lease)
 	// Heartbeats may overlap and complete out of order. Never move the expiry backwards.
 	for expiry := int64(sent + granted); ; {
 		before := k.leaseExpiry.Load()

@@ -119,6 +119,7 @@ func (h *Heartbeater) SendHeartbeats() {
 	request := &peerpb.BeatRequest{
 		NodeId: h.NodeID, SyncedLsn: position.LSN, RaftIndex: position.RaftIndex,
 		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.IsRollbackRegistered(),
+		LeaseMs: uint32(h.Static.Lease().Milliseconds()),
 	}
 	var wg sync.WaitGroup
 	for _, other := range h.meta.Image().Brokers {
@@ -171,6 +172,7 @@ func (h *Heartbeater) HandleHeartbeat(
 		// The applied index lets the sender tell a removal from metadata that is merely older than its own.
 		response.RemovedBy = status.Applied
 	}
+	h.lease.controller.SetLeaseDuration(from.ID, time.Duration(r.GetLeaseMs())*time.Millisecond)
 	if r.GetBrokerEpoch() == 0 { // the sender requests no lease
 		return response, nil
 	}

@@ -20,6 +20,9 @@ import (
 // milliseconds.
 const diskStallLimit = 3 * time.Second
 
+// electionTime is how long the controller quorum normally needs to replace an active controller that has fallen silent.
+const electionTime = 2 * time.Second
+
 // Lease runs both sides of the broker leases. Its keeper renews the lease of this node. Its controller grants
 // leases and fences brokers while this node is the active controller. A single node has neither.
 type Lease struct {
@@ -55,6 +58,7 @@ func (l *Lease) StartController() {
 	// The controller has its own proposer, so its commands do not queue after those of the broker.
 	proposer := metadata.NewProposer(node.NewIncarnation())
 	l.controller = controller.New(controller.Options{
+		Lease: l.Static.Lease(),
 		IsLeader: func() (uint64, bool) {
 			status := raft.Status()
 			return status.Term, status.Leader == status.MemberID
@@ -97,7 +101,7 @@ func (l *Lease) StartKeeper() {
 	l.meta.MarkLeased()
 	l.keeper.Store(controller.NewLeaseKeeper(controller.LeaseKeeperOptions{
 		NodeID: l.NodeID, Directory: l.Dir.Identity().DirectoryID, Image: l.meta.Image, Heartbeat: l.requestLease,
-		Logger: l.Logger,
+		Lease: l.Static.Lease(), Logger: l.Logger,
 		Register: func(ctx context.Context) error {
 			// A node whose disk has stalled stays fenced. Registering would make it eligible for leaderships that it
 			// cannot serve.
@@ -123,14 +127,15 @@ func (l *Lease) HoldsLease() bool {
 }
 
 // HasLostQuorum reports whether this node is cut off from a majority of the controller quorum, so that its metadata may
-// be out of date. Only a majority can renew a lease. An election takes less time than a lease lasts, so it does not
-// count. A learner never campaigns and keeps naming a lost leader, so a lease that stays expired is enough.
+// be out of date. Only a majority can renew a lease. The time that an election can take does not count. A
+// learner never campaigns and keeps naming a lost leader, so a lease that stays expired is enough.
 func (l *Lease) HasLostQuorum() bool {
 	k := l.keeper.Load()
 	if k == nil || k.HoldsLease() || l.life.IsLeaving() {
 		return false
 	}
-	return l.meta.Raft().Status().Leader == 0 || k.ExpiredFor() > controller.LeaseDuration
+	unrenewed := l.Static.Lease() + k.ExpiredFor()
+	return (l.meta.Raft().Status().Leader == 0 && unrenewed > electionTime) || unrenewed > 2*electionTime
 }
 
 // CheckDiskStall returns an error if a write to the WAL or the Raft log has stalled. The node then requests no lease,
@@ -150,6 +155,7 @@ func (l *Lease) requestLease(ctx context.Context, brokerEpoch int64) (time.Durat
 	}
 	status := l.meta.Raft().Status()
 	if status.Leader == status.MemberID {
+		l.controller.SetLeaseDuration(l.NodeID, l.Static.Lease())
 		return l.controller.HandleHeartbeat(ctx, l.NodeID, brokerEpoch)
 	}
 	if status.Leader == 0 {
@@ -157,6 +163,7 @@ func (l *Lease) requestLease(ctx context.Context, brokerEpoch int64) (time.Durat
 	}
 	response, err := l.Network.Beat(ctx, status.Leader, &peerpb.BeatRequest{
 		NodeId: l.NodeID, BrokerEpoch: brokerEpoch, DiskFull: l.space.IsFull(l.NodeID),
+		LeaseMs: uint32(l.Static.Lease().Milliseconds()),
 	})
 	return time.Duration(response.GetLeaseMs()) * time.Millisecond, err
 }

@@ -825,6 +825,7 @@ type BeatRequest struct {
 	DiskFull      bool                   `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`          // its disk is too full for produce requests, so it should lead no partition
 	ResetExtent   bool                   `protobuf:"varint,7,opt,name=reset_extent,json=resetExtent,proto3" json:"reset_extent,omitempty"` // it has handled a rollback, so synced_lsn and raft_index replace higher values
 	Stop          *Stop                  `protobuf:"bytes,8,opt,name=stop,proto3" json:"stop,omitempty"`                                   // set in the last heartbeat of a node that stops itself
+	LeaseMs       uint32                 `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`             // its chronik.lease.ms; 0 in a probe, and from a release without that setting
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -913,6 +914,13 @@ func (x *BeatRequest) GetStop() *Stop {
 		return x.Stop
 	}
 	return nil
+}
+
+func (x *BeatRequest) GetLeaseMs() uint32 {
+	if x != nil {
+		return x.LeaseMs
+	}
+	return 0
 }
 
 // Stop says why a node stops itself. The fields are those of its incident.
@@ -1984,7 +1992,7 @@ const file_peer_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12%\n" +
 	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\x12\x18\n" +
-	"\arefusal\x18\x04 \x01(\tR\arefusal\"\x8e\x02\n" +
+	"\arefusal\x18\x04 \x01(\tR\arefusal\"\xa9\x02\n" +
 	"\vBeatRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12!\n" +
 	"\fbroker_epoch\x18\x02 \x01(\x03R\vbrokerEpoch\x12\x1d\n" +
@@ -1995,7 +2003,8 @@ const file_peer_proto_rawDesc = "" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tdisk_full\x18\x06 \x01(\bR\bdiskFull\x12!\n" +
 	"\freset_extent\x18\a \x01(\bR\vresetExtent\x12)\n" +
-	"\x04stop\x18\b \x01(\v2\x15.chronik.peer.v1.StopR\x04stop\"L\n" +
+	"\x04stop\x18\b \x01(\v2\x15.chronik.peer.v1.StopR\x04stop\x12\x19\n" +
+	"\blease_ms\x18\t \x01(\rR\aleaseMs\"L\n" +
 	"\x04Stop\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x12\n" +

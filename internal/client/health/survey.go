@@ -162,7 +162,7 @@ func (sv *survey) noteProduct() {
 // Times for settleUnreachable. The active controller fences a node that has failed when its lease has expired.
 const (
 	settleInterval = 200 * time.Millisecond
-	settleTimeout  = controller.LeaseDuration + time.Second
+	settleTimeout  = controller.LegacyLease + time.Second
 )
 
 // settleUnreachable tells a broker that has just failed from one whose advertised address is wrong. It repeats the
@@ -176,7 +176,7 @@ func (in *Inspector) settleUnreachable(sv *survey, since time.Time) {
 	for sv.quorum != nil && sv.quorum.leader >= 0 && slices.ContainsFunc(sv.meta.Brokers.NodeIDs(), isUnsettled) &&
 		time.Now().Before(end) {
 		time.Sleep(settleInterval)
-		leaseHasPassed := time.Since(since) > controller.LeaseDuration
+		leaseHasPassed := time.Since(since) > controller.LegacyLease
 		// A broker that was restarting may have become reachable.
 		for id, report := range sv.brokers {
 			if !report.reachable && !leaseHasPassed {
