@@ -35,6 +35,9 @@ type PackBuilder struct {
 // Size returns the bytes of all blocks so far.
 func (b *PackBuilder) Size() int { return len(b.data) }
 
+// Cap returns the size of the buffer.
+func (b *PackBuilder) Cap() int { return cap(b.data) }
+
 // IsEmpty reports whether the pack has no rows.
 func (b *PackBuilder) IsEmpty() bool { return len(b.rows) == 0 }
 

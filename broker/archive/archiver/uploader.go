@@ -21,9 +21,10 @@ import (
 const (
 	// readSize is the size of one read from a log.
 	readSize = 1 << 20
-	// smallPack is the size up to which a pack's buffer grows with its content. A larger one gets its full size at
-	// once.
-	smallPack = 2 << 20
+	// smallPack is the size up to which a pack's buffer grows with its content. It then grows in two steps, to
+	// mediumPack and to its full size, which saves copying.
+	smallPack  = 2 << 20
+	mediumPack = 8 << 20
 	// minRebaseBytes keeps small compacted partitions from getting a new base all the time.
 	minRebaseBytes = 1 << 20
 	// maxUploads keeps a response within the limit for messages between nodes.
@@ -95,7 +96,7 @@ func (u *uploader) upload(ctx context.Context, r *archiverpb.Upload) (*archiverp
 	u.acknowledgeLocked(r)
 	response, err := u.putPackLocked(ctx, u.selectLogsLocked())
 	u.publishBasesLocked()
-	if u.builder.Size() <= smallPack {
+	if size := u.builder.Size(); size <= smallPack || size < u.builder.Cap()/8 {
 		u.builder = archive.PackBuilder{} // releases the buffer of a large pack
 	}
 	u.last = response
@@ -321,8 +322,10 @@ func (u *uploader) addRunLocked(l *ledLog, r *run) (upload *archivepb.Upload, is
 		}
 		if size := u.builder.Size(); size > 0 && size+len(batches) > archive.MaxPack {
 			return upload, true, nil
-		} else if size+len(batches) > smallPack {
+		} else if size+len(batches) > mediumPack {
 			u.builder.Grow(archive.MaxPack + readSize - size)
+		} else if size+len(batches) > smallPack {
+			u.builder.Grow(mediumPack - size)
 		}
 		if err := u.builder.Add(l.id, r.id, upload.End, end, batches); err != nil {
 			return upload, false, err
