@@ -157,7 +157,8 @@ func (t *trial) prepare() (err error) {
 func (t *trial) openTopics() error {
 	b := t.broker
 	if t.isFetch() && !b.filled {
-		if _, err := t.Load(b.address(), fetchTopic, 2, fmt.Sprint(largeBatches, " -warm 0 -rf ", t.nodes)); err != nil {
+		flags := fmt.Sprint(largeBatches, " -warm 0 -rf ", t.nodes)
+		if _, err := t.Load(b.address(), fetchTopic, 2, flags); err != nil {
 			return err
 		}
 		b.filled = true

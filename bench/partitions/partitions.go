@@ -27,6 +27,9 @@ import (
 // stepTimeout limits each step.
 const stepTimeout = 10 * time.Minute
 
+// checkpointInterval is the default of chronik.checkpoint.interval.ms.
+const checkpointInterval = time.Minute
+
 type options struct {
 	bin        string
 	partitions int
@@ -39,7 +42,7 @@ type options struct {
 func Run(args []string) error {
 	flags := flag.NewFlagSet("partitions", flag.ExitOnError)
 	o := &options{}
-	flags.StringVar(&o.bin, "bin", "./chronik", "chronik binary")
+	flags.StringVar(&o.bin, "bin", "./chronik", "chronik binaries, separated by commas")
 	flags.IntVar(&o.partitions, "partitions", 10000, "total number of partitions")
 	flags.IntVar(&o.each, "each", 1000, "partitions per topic")
 	flags.IntVar(&o.basePort, "base-port", 19092, "first of nine ports on 127.0.0.1")
@@ -54,10 +57,6 @@ func (o *options) run(ctx context.Context) (err error) {
 	if o.partitions < 1 || o.each < 1 {
 		return errors.New("--partitions and --each must be at least 1")
 	}
-	bin, err := filepath.Abs(o.bin)
-	if err != nil {
-		return err
-	}
 	dir, err := os.MkdirTemp("", "chronik-partitions-")
 	if err != nil {
 		return err
@@ -66,6 +65,22 @@ func (o *options) run(ctx context.Context) (err error) {
 		fmt.Fprintln(os.Stderr, "directories and logs of the nodes:", dir)
 	} else {
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	}
+	// The directories stay until the end, because ext4 creates files more slowly after it has deleted many.
+	for i, bin := range strings.Split(o.bin, ",") {
+		fmt.Println(bin)
+		if err := o.measure(ctx, bin, filepath.Join(dir, fmt.Sprint(i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measure runs all steps with one binary.
+func (o *options) measure(ctx context.Context, bin, dir string) error {
+	bin, err := filepath.Abs(bin)
+	if err != nil {
+		return err
 	}
 	cluster, err := node.NewCluster(bin, dir, 3, o.basePort)
 	if err != nil {
@@ -88,21 +103,23 @@ func (o *options) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer client.Close()
-	m := &benchmark{options: o, cluster: cluster, client: client, admin: kadm.NewClient(client)}
+	m := &benchmark{options: o, dir: dir, cluster: cluster, client: client, admin: kadm.NewClient(client)}
 	m.admin.SetTimeoutMillis(int32(stepTimeout.Milliseconds()))
 	for _, step := range []func(context.Context) error{
-		m.emptyCluster, m.manyTopics, m.create, m.write, m.idle, m.failover, m.rejoin, m.restart,
+		m.emptyCluster, m.manyTopics, m.createFiles, m.create, m.write, m.idle, m.failover, m.rejoin, m.restart,
 	} {
+		syscall.Sync() // no step pays for the writes of the previous one
 		if err := step(ctx); err != nil {
 			return err
 		}
 	}
-	return node.InParallel(cluster.Nodes, (*node.Node).Stop)
+	return nil
 }
 
 // benchmark is a running cluster and its clients.
 type benchmark struct {
 	*options
+	dir     string
 	cluster *node.Cluster
 	client  *kgo.Client
 	admin   *kadm.Client
@@ -173,8 +190,9 @@ func (m *benchmark) write(ctx context.Context) error {
 
 // idle measures the CPU usage of idle nodes.
 func (m *benchmark) idle(context.Context) error {
-	const quiet = 10 * time.Second
-	time.Sleep(quiet)
+	const quiet = 20 * time.Second
+	// The checkpoint that writes the last records to their files is not part of the idle time.
+	time.Sleep(checkpointInterval + time.Duration(m.partitions)*time.Millisecond)
 	before, err := m.cpu()
 	if err != nil {
 		return err
