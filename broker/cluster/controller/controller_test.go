@@ -497,7 +497,8 @@ func TestLeaseOfEachNode(t *testing.T) {
 				c := startCluster(t)
 				c.keepers[42].Close()
 				c.set(func() { c.leases = map[int32]time.Duration{42: announced} })
-				c.register(42)
+				process, dir := id(43), id(42)
+				c.commit(&metapb.RegisterBroker{NodeId: 42, Incarnation: process[:], Directory: dir[:], Format: 2})
 				c.startKeeper(42)
 				time.Sleep(time.Minute)
 				c.set(func() {
