@@ -181,6 +181,9 @@ func trashPartitionLimit(image *metadata.Image) int {
 // freeDiskSpace purges hidden topics with a replica on this node while its disk is low on space. Unfinished restores go
 // first, because the archive still has their records. The trash follows, oldest first.
 func (tr *Trash) freeDiskSpace(ctx context.Context) error {
+	if !tr.space.IsLow() {
+		return nil
+	}
 	image := tr.meta.Image()
 	restoring := slices.DeleteFunc(slices.Collect(maps.Values(image.HiddenTopics)), (*metadata.Topic).InTrash)
 	for _, t := range append(restoring, image.Trash()...) {

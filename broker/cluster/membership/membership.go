@@ -21,6 +21,9 @@ import (
 const (
 	// membershipInterval is how often the active controller checks whether the quorum must change.
 	membershipInterval = 50 * time.Millisecond
+	// After settleTime without a Raft entry, the next check waits for one, for at most settledInterval.
+	settleTime      = 3 * time.Second
+	settledInterval = time.Second
 	// maxPromotionLag is by how many Raft entries a learner may lag when it becomes a voter.
 	maxPromotionLag = 100
 	// learnerExpiry is how long a learner that no registered broker runs may be silent before it is removed.
@@ -59,19 +62,21 @@ func (m *Manager) Run() {
 	if len(m.Static.Peers()) == 0 {
 		return // a single node admits no members
 	}
-	ticker := time.NewTicker(membershipInterval)
-	defer ticker.Stop()
 	offsets, transactions := topicGrowth{topic: metadata.OffsetsTopic}, topicGrowth{topic: metadata.TransactionTopic}
 	shares := topicGrowth{topic: metadata.ShareStateTopic}
 	seen, silent := map[uint64]bool{}, silentLearners{}
 	var throttlesChecked *metadata.Image
-	for {
-		select {
-		case <-m.life.Quit():
-			return
-		case <-ticker.C:
+	applied, appliedAt := uint64(0), time.Now()
+	for m.life.Sleep(membershipInterval) {
+		if time.Since(appliedAt) > settleTime {
+			ctx, cancel := context.WithTimeout(m.life.Draining(), settledInterval)
+			_ = m.meta.AwaitApplied(ctx, applied+1) // a check follows the timeout too
+			cancel()
 		}
 		status, image, cfg := m.meta.Raft().Status(), m.meta.Image(), m.meta.Config()
+		if status.Applied != applied {
+			applied, appliedAt = status.Applied, time.Now()
+		}
 		// Every node tracks the internal topics, so that the next active controller knows their history.
 		due := map[string]int{} // the replication factor that each topic must reach
 		if factor := int(cfg.OffsetsTopicReplicationFactor()); offsets.update(image, factor) {

@@ -153,6 +153,7 @@ func New() *Server {
 		}))...)
 	s.memberRPC = grpc.NewServer(options(maxMemberMessageBytes,
 		grpc.MaxConcurrentStreams(maxMemberCalls),
+		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(callWindow),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}))...)
 	peerpb.RegisterPeerServer(s.grpc, s)
 	peerpb.RegisterMembersServer(s.memberRPC, membersService{s: s})

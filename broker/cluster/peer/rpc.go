@@ -19,6 +19,10 @@ import (
 // at most 4 MiB.
 const maxMemberMessageBytes = 5 << 20
 
+// callWindow is the HTTP/2 window of calls between members. Without a fixed one, gRPC estimates the bandwidth with a
+// ping after every request and response, which triples the packets of a heartbeat.
+const callWindow = 1 << 20
+
 // Propose forwards a metadata command to the active controller.
 func (n *Network) Propose(ctx context.Context, member uint64, command []byte) (*peerpb.ProposeResponse, error) {
 	c, err := n.membersClient(member)
@@ -155,7 +159,7 @@ func (n *Network) newGRPCClient(where func() (address string, member uint64)) (*
 			MinConnectTimeout: connectTimeout,
 		}),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(), grpc.WithDisableServiceConfig(),
-		grpc.WithDisableRetry(),
+		grpc.WithDisableRetry(), grpc.WithStaticStreamWindowSize(callWindow), grpc.WithStaticConnWindowSize(callWindow),
 		grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
 		grpc.WithMaxHeaderListSize(maxHeaders), grpc.WithIdleTimeout(time.Hour),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMemberMessageBytes),
