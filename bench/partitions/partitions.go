@@ -27,15 +27,13 @@ import (
 // stepTimeout limits each step.
 const stepTimeout = 10 * time.Minute
 
-// checkpointInterval is the default of chronik.checkpoint.interval.ms.
-const checkpointInterval = time.Minute
-
 type options struct {
 	bin        string
 	partitions int
 	each       int // partitions per topic
 	basePort   int
 	keep       bool
+	restarts   bool
 }
 
 // Run runs the subcommand.
@@ -47,6 +45,7 @@ func Run(args []string) error {
 	flags.IntVar(&o.each, "each", 1000, "partitions per topic")
 	flags.IntVar(&o.basePort, "base-port", 19092, "first of nine ports on 127.0.0.1")
 	flags.BoolVar(&o.keep, "keep", false, "keep the nodes' directories and logs, and print their location")
+	flags.BoolVar(&o.restarts, "restarts", true, "also measure the restart of one node and of all")
 	rig.Parse(flags, args)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -105,9 +104,13 @@ func (o *options) measure(ctx context.Context, bin, dir string) error {
 	defer client.Close()
 	m := &benchmark{options: o, dir: dir, cluster: cluster, client: client, admin: kadm.NewClient(client)}
 	m.admin.SetTimeoutMillis(int32(stepTimeout.Milliseconds()))
-	for _, step := range []func(context.Context) error{
-		m.emptyCluster, m.manyTopics, m.createFiles, m.create, m.write, m.idle, m.failover, m.rejoin, m.restart,
-	} {
+	steps := []func(context.Context) error{
+		m.emptyCluster, m.manyTopics, m.createFiles, m.create, m.write, m.idle, m.failover,
+	}
+	if o.restarts {
+		steps = append(steps, m.rejoin, m.restart)
+	}
+	for _, step := range steps {
 		syscall.Sync() // no step pays for the writes of the previous one
 		if err := step(ctx); err != nil {
 			return err
@@ -188,19 +191,21 @@ func (m *benchmark) write(ctx context.Context) error {
 	return nil
 }
 
-// idle measures the CPU usage of idle nodes.
+// idle measures the CPU usage of idle nodes. The median leaves out the checkpoint that writes the last records.
 func (m *benchmark) idle(context.Context) error {
-	const quiet = 20 * time.Second
-	// The checkpoint that writes the last records to their files is not part of the idle time.
-	time.Sleep(checkpointInterval + time.Duration(m.partitions)*time.Millisecond)
-	before, err := m.cpu()
-	if err != nil {
-		return err
+	const window = 10 * time.Second
+	var shares []float64
+	for range 5 {
+		before, beforeErr := m.cpu()
+		time.Sleep(window)
+		after, afterErr := m.cpu()
+		if err := errors.Join(beforeErr, afterErr); err != nil {
+			return err
+		}
+		shares = append(shares, (after-before).Seconds()/window.Seconds()/3*100)
 	}
-	time.Sleep(quiet)
-	after, err := m.cpu()
-	printRow("idle nodes", "%.1f %% of a core each", (after-before).Seconds()/quiet.Seconds()/3*100)
-	return err
+	printRow("idle nodes", "%.1f %% of a core each %s", rig.Median(shares), rig.Spread(shares))
+	return nil
 }
 
 // led returns the number of partitions that are led by the node or have no leader.
