@@ -250,7 +250,7 @@ func (c *Coordinator) ShareGroupDescribe(
 		g := &resp.Groups[i]
 		g.Default()
 		g.GroupID = name
-		c.runOnShareGroup(name, false, func(_ *groupShard, e *groupEntry) {
+		c.runOnShareGroup(name, func(_ *groupShard, e *groupEntry) {
 			c.describeShareGroup(g, e.consumer)
 			finishOne()
 		}, func(err group.Rejection) {
@@ -260,16 +260,18 @@ func (c *Coordinator) ShareGroupDescribe(
 	}
 }
 
-// runOnShareGroup is runOnGroup for a request that needs a share group. See groupShard.shareGroup for create.
+func isValidShareGroupID(name string) bool { return name != "" && len(name) <= share.MaxGroupBytes }
+
+// runOnShareGroup is runOnGroup for a request that needs an existing share group.
 func (c *Coordinator) runOnShareGroup(
-	name string, create bool, fn func(*groupShard, *groupEntry), reject func(group.Rejection),
+	name string, fn func(*groupShard, *groupEntry), reject func(group.Rejection),
 ) {
-	if name == "" || len(name) > share.MaxGroupBytes {
+	if !isValidShareGroupID(name) {
 		reject(group.Rejection{Code: group.InvalidGroupID})
 		return
 	}
 	c.runOnGroup(name, func(s *groupShard) {
-		if e, err := s.shareGroup(name, create); err != nil {
+		if e, err := s.shareGroup(name, false); err != nil {
 			reject(*err)
 		} else {
 			fn(s, e)

@@ -98,7 +98,17 @@ func (c *Coordinator) AlterShareGroupOffsets(
 		resp.ErrorCode, resp.ErrorMessage = int16(err.Code), orNull(err.Message)
 		done(resp)
 	}
-	c.runOnShareGroup(req.GroupID, true, func(s *groupShard, e *groupEntry) {
+	if !isValidShareGroupID(req.GroupID) {
+		reject(group.Rejection{Code: group.InvalidGroupID})
+		return
+	}
+	// A reset moves a mirrored group as a commit does. Otherwise the link would overwrite the new start offsets.
+	c.runOnAdmittedGroup(req.GroupID, func(s *groupShard) {
+		e, err := s.shareGroup(req.GroupID, true)
+		if err != nil {
+			reject(*err)
+			return
+		}
 		if !e.consumer.Empty() {
 			reject(errGroupHasMembers)
 			return
@@ -125,7 +135,7 @@ func (c *Coordinator) AlterShareGroupOffsets(
 			}
 			done(resp)
 		})
-	}, reject)
+	}, func(code group.Code) { reject(group.Rejection{Code: code}) })
 }
 
 var errGroupHasMembers = group.Rejection{Code: group.NonEmptyGroup, Message: "The group has members; stop them first."}
@@ -185,7 +195,7 @@ func (c *Coordinator) DeleteShareGroupOffsets(
 		}
 		done(resp)
 	}
-	c.runOnShareGroup(req.GroupID, false, func(s *groupShard, e *groupEntry) {
+	c.runOnShareGroup(req.GroupID, func(s *groupShard, e *groupEntry) {
 		if !e.consumer.Empty() {
 			finish(errGroupHasMembers)
 			return

@@ -41,6 +41,23 @@ func checkShareStartOffsets(f *fixture) {
 	f.source.awaitStartOffset(created, topic, 30)
 }
 
+// TestResetMovesShareGroup checks that the link does not overwrite start offsets that an operator has set here.
+func TestResetMovesShareGroup(t *testing.T) {
+	f, _ := withChronikSource(t, 1)
+	topic, reset, other := f.source.create("jobs", 1), f.prefix+"reset", f.prefix+"other"
+	f.source.write(topic, "job", 20)
+	f.source.setStartOffset(reset, topic, 10)
+	f.start()
+	f.ours.awaitStartOffset(reset, topic, 10)
+	f.ours.setStartOffset(reset, topic, 3)
+	for start := range int64(2) {
+		f.source.setStartOffset(reset, topic, 15+start)
+		f.source.setStartOffset(other, topic, 15+start)
+		f.ours.awaitStartOffset(other, topic, 15+start)
+	}
+	f.ours.awaitStartOffset(reset, topic, 3)
+}
+
 // TestRevertToKafkaWithoutShareGroups checks that a share group does not keep a revert from completing.
 func TestRevertToKafkaWithoutShareGroups(t *testing.T) {
 	f := withOwnKafka(t, kafka.Options{Version: "3.9.1"}, 1)
