@@ -85,7 +85,7 @@ func (m stateMachine) wakeWaiters() {
 // AwaitIndex waits until the Raft entry at index has been applied.
 func (m stateMachine) awaitIndex(ctx context.Context, index uint64) error {
 	// A condition variable cannot wait for a context, so the end of ctx wakes the waiters.
-	defer context.AfterFunc(ctx, m.notify)()
+	defer context.AfterFunc(ctx, m.wakeWaiters)()
 	m.applied.L.Lock()
 	defer m.applied.L.Unlock()
 	for m.Image().Index < index {
