@@ -2,30 +2,24 @@ package partitions
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
-
-	"chronik.dev/chronik/test/harness/node"
 )
 
-// createFiles measures the file system's share of the creation: a directory and four files for each replica.
-func (m *benchmark) createFiles(context.Context) error {
-	began := time.Now()
-	err := node.InParallel([]string{"files1", "files2", "files3"}, func(name string) error {
-		err := os.Mkdir(filepath.Join(m.dir, name), 0o755)
-		for i := 0; i < m.partitions && err == nil; i++ {
-			dir := filepath.Join(m.dir, name, strconv.Itoa(i))
-			write := func(file string, size int) error {
-				return os.WriteFile(filepath.Join(dir, file), make([]byte, size), 0o644)
+// awaitFiles waits until every replica has its first segment. chronik creates most of them after its response.
+func (m *benchmark) awaitFiles(ctx context.Context) error {
+	for _, dir := range m.cluster.LogDirs {
+		for i, topic := range m.topics {
+			for p := 0; p < m.count(i) && ctx.Err() == nil; {
+				if _, err := os.Stat(filepath.Join(dir, fmt.Sprintf("%s-%d/%020d.log", topic, p, 0))); err == nil {
+					p++
+				} else {
+					time.Sleep(100 * time.Millisecond)
+				}
 			}
-			err = errors.Join(os.Mkdir(dir, 0o755),
-				write("metadata", 43), write("log", 0), write("index", 0), write("timeindex", 0))
 		}
-		return err
-	})
-	printRow("create as many directories and files without a broker", "%.1f s", time.Since(began).Seconds())
-	return err
+	}
+	return ctx.Err()
 }

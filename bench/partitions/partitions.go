@@ -21,7 +21,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/bench/internal/rig"
-	"chronik.dev/chronik/test/harness/node"
 )
 
 // stepTimeout limits each step.
@@ -40,7 +39,7 @@ type options struct {
 func Run(args []string) error {
 	flags := flag.NewFlagSet("partitions", flag.ExitOnError)
 	o := &options{}
-	flags.StringVar(&o.bin, "bin", "./chronik", "chronik binaries, separated by commas")
+	flags.StringVar(&o.bin, "bin", "./chronik", rig.BrokersUsage)
 	flags.IntVar(&o.partitions, "partitions", 10000, "total number of partitions")
 	flags.IntVar(&o.each, "each", 1000, "partitions per topic")
 	flags.IntVar(&o.basePort, "base-port", 19092, "first of nine ports on 127.0.0.1")
@@ -77,24 +76,11 @@ func (o *options) run(ctx context.Context) (err error) {
 
 // measure runs all steps with one binary.
 func (o *options) measure(ctx context.Context, bin, dir string) error {
-	bin, err := filepath.Abs(bin)
+	cluster, err := rig.StartCluster(bin, dir, o.basePort)
 	if err != nil {
 		return err
 	}
-	cluster, err := node.NewCluster(bin, dir, 3, o.basePort)
-	if err != nil {
-		return err
-	}
-	for _, n := range cluster.Nodes {
-		n.Timeout = stepTimeout
-	}
-	if err := cluster.Start(cluster.Nodes...); err != nil {
-		return err
-	}
-	defer func() { _ = node.InParallel(cluster.Nodes, (*node.Node).Kill) }() // some may have exited already
-	if err := cluster.WaitHealthy(ctx); err != nil {
-		return err
-	}
+	defer cluster.Close()
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.Seeds...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.RecordDeliveryTimeout(stepTimeout),
 		kgo.UnknownTopicRetries(-1), kgo.MaxBufferedRecords(o.partitions+1), kgo.MetadataMinAge(100*time.Millisecond))
@@ -102,17 +88,20 @@ func (o *options) measure(ctx context.Context, bin, dir string) error {
 		return err
 	}
 	defer client.Close()
-	m := &benchmark{options: o, dir: dir, cluster: cluster, client: client, admin: kadm.NewClient(client)}
+	m := &benchmark{options: o, cluster: cluster, client: client, admin: kadm.NewClient(client)}
 	m.admin.SetTimeoutMillis(int32(stepTimeout.Milliseconds()))
 	steps := []func(context.Context) error{
-		m.emptyCluster, m.manyTopics, m.createFiles, m.create, m.write, m.idle, m.failover,
+		m.emptyCluster, m.manyTopics, m.create, m.write, m.idle, m.failover,
 	}
 	if o.restarts {
 		steps = append(steps, m.rejoin, m.restart)
 	}
 	for _, step := range steps {
 		syscall.Sync() // no step pays for the writes of the previous one
-		if err := step(ctx); err != nil {
+		stepCtx, cancel := context.WithTimeout(ctx, stepTimeout)
+		err := step(stepCtx)
+		cancel()
+		if err != nil {
 			return err
 		}
 	}
@@ -122,8 +111,7 @@ func (o *options) measure(ctx context.Context, bin, dir string) error {
 // benchmark is a running cluster and its clients.
 type benchmark struct {
 	*options
-	dir     string
-	cluster *node.Cluster
+	cluster *rig.Cluster
 	client  *kgo.Client
 	admin   *kadm.Client
 	topics  []string
@@ -151,15 +139,18 @@ func (m *benchmark) create(ctx context.Context) error {
 	if err := m.produceToAll(ctx); err != nil {
 		return err
 	}
+	written := time.Since(began)
+	if err := m.awaitFiles(ctx); err != nil {
+		return err
+	}
 	printRow(fmt.Sprintf("create %d partitions in %d topics", m.partitions, len(m.topics)),
-		"%.1f s; a record in each after %.1f s; %s", created.Seconds(), time.Since(began).Seconds(), m.used())
+		"%.1f s; a record in each after %.1f s; all files after %.1f s; %s", created.Seconds(), written.Seconds(),
+		time.Since(began).Seconds(), m.used())
 	return nil
 }
 
 // produceToAll produces one record to every partition and waits for the acknowledgements.
 func (m *benchmark) produceToAll(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
 	var wait sync.WaitGroup
 	var mu sync.Mutex
 	var failed error
@@ -195,85 +186,55 @@ func (m *benchmark) write(ctx context.Context) error {
 func (m *benchmark) idle(context.Context) error {
 	const window = 10 * time.Second
 	var shares []float64
-	for range 5 {
-		before, beforeErr := m.cpu()
+	for range 7 {
+		before, beforeErr := m.cluster.Usage()
 		time.Sleep(window)
-		after, afterErr := m.cpu()
+		after, afterErr := m.cluster.Usage()
 		if err := errors.Join(beforeErr, afterErr); err != nil {
 			return err
 		}
-		shares = append(shares, (after-before).Seconds()/window.Seconds()/3*100)
+		shares = append(shares, (after.CPU()-before.CPU())/window.Seconds()/3*100)
 	}
 	printRow("idle nodes", "%.1f %% of a core each %s", rig.Median(shares), rig.Spread(shares))
 	return nil
 }
 
-// led returns the number of partitions that are led by the node or have no leader.
-func (m *benchmark) led(ctx context.Context, id int32) (int, error) {
-	topics, err := m.admin.ListTopics(ctx, m.topics...)
-	if err != nil {
-		return 0, err
-	}
-	led := 0
-	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if p.Leader == id || p.Leader < 0 {
-			led++
-		}
-	})
-	return led, nil
-}
-
 // failover kills node 3 and waits until its partitions have new leaders.
 func (m *benchmark) failover(ctx context.Context) error {
-	led, err := m.led(ctx, 3)
-	if err != nil {
+	if _, err := rig.AwaitFullISR(ctx, m.client, m.topics...); err != nil {
 		return err
 	}
-	if err := m.cluster.Nodes[2].Kill(); err != nil {
-		return err
-	}
+	m.cluster.Kill(3)
 	began := time.Now()
 	done := make(chan error, 1)
 	go func() { done <- m.produceToAll(ctx) }()
-	for left := led; left > 0; time.Sleep(20 * time.Millisecond) {
-		if left, err = m.led(ctx, 3); err != nil && ctx.Err() != nil {
-			return err
-		} else if err != nil {
-			left = led
-		}
-	}
+	err := rig.AwaitReplacement(ctx, m.client, 3, m.topics...)
 	elected := time.Since(began)
-	if err := <-done; err != nil {
+	if err = errors.Join(err, <-done); err != nil {
 		return err
 	}
-	printRow(fmt.Sprintf("`kill -9` of a node that leads %d partitions", led),
-		"new leaders after %.1f s; a record in each partition after %.1f s", elected.Seconds(),
-		time.Since(began).Seconds())
+	printRow("`kill -9` of a node", "new leaders after %.2f s; a record in each partition after %.2f s",
+		elected.Seconds(), time.Since(began).Seconds())
 	return nil
 }
 
-// rejoin restarts the killed node and waits until it is in every ISR.
+// rejoin restarts the killed node.
 func (m *benchmark) rejoin(ctx context.Context) error {
-	began := time.Now()
-	ready, err := m.cluster.Nodes[2].Start()
-	if err != nil {
-		return err
-	}
-	if err := m.cluster.WaitHealthy(ctx); err != nil {
-		return err
-	}
-	printRow("restart of that node", "ready after %.1f s; all replicas in sync after %.1f s", ready.Seconds(),
-		time.Since(began).Seconds())
-	return nil
+	return m.startKilled(ctx, "restart of that node")
 }
 
-// restart kills all nodes at once, and starts them.
+// restart kills all nodes, and starts them.
 func (m *benchmark) restart(ctx context.Context) error {
-	if err := node.InParallel(m.cluster.Nodes, (*node.Node).Kill); err != nil {
-		return err
+	for id := range int32(3) {
+		m.cluster.Kill(id + 1)
 	}
+	return m.startKilled(ctx, "restart after `kill -9` of all nodes")
+}
+
+// startKilled starts the killed nodes, and waits until they are in every ISR.
+func (m *benchmark) startKilled(ctx context.Context, what string) error {
 	began := time.Now()
-	if err := m.cluster.Start(m.cluster.Nodes...); err != nil {
+	if err := m.cluster.Restart(); err != nil {
 		return err
 	}
 	ready := time.Since(began)
@@ -281,33 +242,19 @@ func (m *benchmark) restart(ctx context.Context) error {
 		return err
 	}
 	reached := time.Since(began)
-	if err := m.cluster.WaitHealthy(ctx); err != nil {
+	if _, err := rig.AwaitFullISR(ctx, m.client, m.topics...); err != nil {
 		return err
 	}
-	printRow("restart after `kill -9` of all nodes",
-		"ready after %.1f s; a record in each partition after %.1f s; all replicas in sync after %.1f s; %s",
+	printRow(what, "ready after %.1f s; a record in each partition after %.1f s; all replicas in sync after %.1f s; %s",
 		ready.Seconds(), reached.Seconds(), time.Since(began).Seconds(), m.used())
 	return nil
 }
 
-// used formats each node's resident memory and its CPU time since startup.
+// used formats the mean resident memory of the nodes, and their mean CPU time since startup.
 func (m *benchmark) used() string {
-	var resident, used []string
-	for _, n := range m.cluster.Nodes {
-		memory, cpu, err := n.Usage()
-		if err != nil {
-			return err.Error()
-		}
-		resident, used = append(resident, fmt.Sprint(memory>>20)), append(used, fmt.Sprintf("%.1f", cpu.Seconds()))
+	u, err := m.cluster.Usage()
+	if err != nil {
+		return err.Error()
 	}
-	return fmt.Sprintf("resident %s MiB, %s s of CPU", strings.Join(resident, ", "), strings.Join(used, ", "))
-}
-
-// cpu returns the total CPU time of all nodes.
-func (m *benchmark) cpu() (all time.Duration, err error) {
-	for _, n := range m.cluster.Nodes {
-		_, used, usageErr := n.Usage()
-		all, err = all+used, errors.Join(err, usageErr)
-	}
-	return all, err
+	return fmt.Sprintf("%.0f MiB resident and %.1f s of CPU for each node", u.ResidentKiB/1024/3, u.CPU()/3)
 }
