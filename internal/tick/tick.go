@@ -1,0 +1,17 @@
+// Package tick aligns the periodic tasks of a process, so that those that are due at about the same time share one
+// wakeup. Most of an idle node's CPU time goes to waking threads, not to the tasks.
+package tick
+
+import "time"
+
+var origin = time.Now()
+
+// Until returns the time until the next multiple of interval, counted from the start of the process. The result is
+// positive and at most interval, so it does not suit a task that must wait for a minimum time.
+func Until(interval time.Duration) time.Duration {
+	// The elapsed time can be negative on the simulated clock of a test.
+	return interval - (time.Since(origin)%interval+interval)%interval
+}
+
+// After is time.After(Until(interval)).
+func After(interval time.Duration) <-chan time.Time { return time.After(Until(interval)) }
