@@ -2,7 +2,11 @@
 
 package vfs
 
-import "golang.org/x/sys/unix"
+import (
+	"math"
+
+	"golang.org/x/sys/unix"
+)
 
 // DiskSize returns the total size in bytes of the host file system that holds dir.
 func DiskSize(dir string) (int64, error) {
@@ -11,4 +15,14 @@ func DiskSize(dir string) (int64, error) {
 		return 0, err
 	}
 	return int64(s.Blocks) * int64(s.Bsize), nil
+}
+
+// FreeInodes returns how many more files the host file system that holds dir can take. It returns math.MaxUint64 if no
+// limit is known.
+func FreeInodes(dir string) uint64 {
+	var s unix.Statfs_t
+	if err := unix.Statfs(dir, &s); err != nil || s.Files == 0 {
+		return math.MaxUint64
+	}
+	return uint64(s.Ffree)
 }

@@ -1,6 +1,10 @@
 package vfs
 
-import "golang.org/x/sys/windows"
+import (
+	"math"
+
+	"golang.org/x/sys/windows"
+)
 
 // DiskSize returns the total size in bytes of the host file system that holds dir.
 func DiskSize(dir string) (int64, error) {
@@ -14,3 +18,7 @@ func DiskSize(dir string) (int64, error) {
 	}
 	return int64(total), nil
 }
+
+// FreeInodes returns how many more files the host file system that holds dir can take. It returns math.MaxUint64 if no
+// limit is known.
+func FreeInodes(dir string) uint64 { return math.MaxUint64 }

@@ -143,3 +143,13 @@ func Exists(fsys FS, name string) (bool, error) {
 	}
 	return err == nil, err
 }
+
+// WriteUnsynced creates or overwrites a file in place, without fsync.
+func WriteUnsynced(fsys FS, path string, data []byte) error {
+	f, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, 0)
+	return errors.Join(err, f.Close())
+}

@@ -2,9 +2,7 @@ package datadir
 
 import (
 	"encoding/binary"
-	"errors"
 	"hash/crc32"
-	"os"
 
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -30,18 +28,18 @@ const (
 
 // WriteWatermarks replaces the file.
 func (d *Dir) WriteWatermarks(all []Watermark) error {
-	data, err := binary.Append([]byte(watermarksMagic), binary.BigEndian, all)
-	if err != nil {
-		return err
+	// binary.Append would use reflection for each byte of a topic ID, and this runs twice a second.
+	data := append(make([]byte, 0, (len(all)+1)*watermarkBytes), watermarksMagic...)
+	for i := range all {
+		w := &all[i]
+		data = append(data, w.TopicID[:]...)
+		data = binary.BigEndian.AppendUint32(data, uint32(w.Partition))
+		data = binary.BigEndian.AppendUint32(data, uint32(w.Epoch))
+		data = binary.BigEndian.AppendUint64(data, uint64(w.Offset))
 	}
 	data = binary.BigEndian.AppendUint32(data, crc32.Checksum(data, castagnoli))
 	path := d.Path(WatermarksFile)
-	f, err := d.fsys.OpenFile(path+vfs.TempSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(data, 0)
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := vfs.WriteUnsynced(d.fsys, path+vfs.TempSuffix, data); err != nil {
 		return err
 	}
 	return d.fsys.Rename(path+vfs.TempSuffix, path)

@@ -31,24 +31,15 @@ func WriteSmallFile(fsys vfs.FS, path string, data []byte) error {
 	if have, err := vfs.ReadFile(fsys, path, int64(len(data))); err == nil && bytes.Equal(have, data) {
 		return nil
 	}
-	if err := writeUnsynced(fsys, path+vfs.TempSuffix, data); err != nil {
+	if err := vfs.WriteUnsynced(fsys, path+vfs.TempSuffix, data); err != nil {
 		return err
 	}
 	return fsys.Rename(path+vfs.TempSuffix, path)
 }
 
-func writeUnsynced(fsys vfs.FS, path string, data []byte) error {
-	f, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(data, 0)
-	return errors.Join(err, f.Close())
-}
-
 // CreateMetadata writes partition.metadata into a new directory, which has no earlier file to protect.
 func CreateMetadata(fsys vfs.FS, dir string, id [16]byte) error {
-	return writeUnsynced(fsys, filepath.Join(dir, segment.MetaFileName), segment.EncodeMetadata(id))
+	return vfs.WriteUnsynced(fsys, filepath.Join(dir, segment.MetaFileName), segment.EncodeMetadata(id))
 }
 
 // WriteMetadata writes partition.metadata unless it already has this topic ID. A file with another topic's ID is
