@@ -116,7 +116,7 @@ func (w *bulkWrite) locate() bool {
 	// The Opened frame must be durable first, because replay does not know the partition without it. So must the
 	// TailBlock frame, which saves the partial block that this write rewrites. If a roll is pending, the batches may
 	// belong to a file that does not exist yet.
-	if l.failure != nil || !l.openedSynced || len(l.tail.rolls) > 0 || l.tailBlock != nil ||
+	if l.failure != nil || !l.openedSynced || l.lacksFiles || len(l.tail.rolls) > 0 || l.tailBlock != nil ||
 		l.tailBlockLSN > l.completedLSN {
 		return false
 	}

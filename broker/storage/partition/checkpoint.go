@@ -28,6 +28,7 @@ type diskState struct {
 	// compactedBelow is like cleanedTo, but includes a run that has not finished. It may be read without ioMu.
 	compactedBelow atomic.Int64
 
+	lacksFiles bool // the next flush creates the directory; see CreateDeferred
 	sums       logdir.Sums
 	staleSums  bool   // chronik.sums has entries for files that were replaced
 	lastBlock  []byte // content of the active file after its last block boundary
@@ -156,7 +157,7 @@ func (l *Log) isFlushedTo(end int64, lsn wal.LSN) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	roll, isPending := l.tail.nextRoll()
-	return l.flushedEnd == end && (!isPending || roll.base > end || roll.write.lsn > lsn)
+	return !l.lacksFiles && l.flushedEnd == end && (!isPending || roll.base > end || roll.write.lsn > lsn)
 }
 
 // prepareTailBlockLocked prepares the TailBlock frame. The frame must be durable before the partial last block is

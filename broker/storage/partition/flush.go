@@ -29,7 +29,7 @@ func (l *Log) Flush() error {
 	return l.flush(noLimit)
 }
 
-// flushStep is the next step of a flush: either a roll, or the fsynced batches of one chunk.
+// flushStep is the next step of a flush: the creation of the files, a roll, or the fsynced batches of one chunk.
 type flushStep struct {
 	roll    *pendingRoll
 	chunk   *chunk
@@ -54,9 +54,12 @@ func (l *Log) flush(to flushLimit) error {
 			return nil
 		}
 		var err error
-		if w.roll != nil {
+		switch {
+		case l.lacksFiles:
+			err = l.createFiles()
+		case w.roll != nil:
 			err = l.rollFiles(w)
-		} else {
+		default:
 			err = l.writeChunk(w)
 		}
 		if vfs.IsResourceExhausted(err) {
@@ -76,6 +79,9 @@ func (l *Log) nextFlushStepLocked(to flushLimit) (flushStep, bool) {
 	// checkpoint.
 	if l.failure != nil && !errors.Is(l.failure, ErrClosed) {
 		return flushStep{}, false
+	}
+	if l.lacksFiles {
+		return flushStep{}, true
 	}
 	l.skipFlushGapLocked(min(to.end, l.syncedEnd))
 	w := flushStep{active: l.segments.last()}

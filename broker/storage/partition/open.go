@@ -13,74 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
-	"chronik.dev/chronik/internal/vfs"
 )
-
-// Create creates a new partition. It creates the directory and the files without fsync, and then submits the Opened and
-// Rolled frames. The next checkpoint makes the files durable, and replay recreates them after a crash before that.
-// Appends may follow at once, and become durable after the Opened frame.
-func Create(env *Env, id logstate.Identity, cfg logstate.Config) (*Log, error) {
-	st := logstate.EmptyState(id, cfg)
-	path := filepath.Join(env.Dir, st.Dir)
-	if exists, err := vfs.Exists(env.FS, path); err != nil {
-		return nil, fmt.Errorf("create partition %s: %w", st.Dir, err)
-	} else if exists {
-		return nil, fmt.Errorf("create partition %s: its directory already exists; restart the node, which moves "+
-			"unknown directories to quarantine/", st.Dir)
-	}
-	// If this replica existed before and was dropped, the rename of its directory must be durable before the WAL opens
-	// the new one. Otherwise a crash could restore the old directory under the name of the new partition.
-	deleted := filepath.Join(env.Dir, logstate.DeletedDirName(id.Topic, id.Partition, id.ID))
-	if exists, err := vfs.Exists(env.FS, deleted); err != nil {
-		return nil, fmt.Errorf("create partition %s: %w", st.Dir, err)
-	} else if exists {
-		if err := env.FS.SyncDir(env.Dir); err != nil {
-			return nil, fmt.Errorf("create partition %s: %w", st.Dir, err)
-		}
-	}
-	l := newLog(env, st, cfg)
-	if err := l.createFiles(); err != nil {
-		return nil, fmt.Errorf("create partition %s: %w", st.Dir, err)
-	}
-	// The log is registered first, because a checkpoint that covers the Opened frame must know the partition.
-	env.Pool.addLog(l)
-	l.mu.Lock()
-	opening := &pendingWrite{hasOpened: true, extendsLog: true, prevActive: l.tail.active}
-	l.enqueueLocked(l.openedFramesLocked(nil), opening)
-	l.openedLSN = l.enqueuedLSN - 1
-	l.mu.Unlock()
-	return l, nil
-}
-
-// createFiles creates the directory and the first segment of a new partition, without fsync.
-func (l *Log) createFiles() (err error) {
-	if err := l.env.FS.Mkdir(l.dir); err != nil {
-		return err
-	}
-	defer func() {
-		// Nothing refers to the directory yet, and the next attempt expects that it does not exist.
-		if err != nil {
-			err = errors.Join(err, vfs.RemoveAll(l.env.FS, l.dir))
-		}
-	}()
-	if err := logdir.CreateMetadata(l.env.FS, l.dir, l.id.ID); err != nil {
-		return err
-	}
-	first, err := segment.Create(l.env.FS, l.dir, 0, l.tail.active.index.SegmentOptions())
-	if err != nil {
-		return err
-	}
-	l.sums = logdir.NewSums(l.env.FS, l.dir)
-	l.sums.Add(segment.MetaFile, 0, 0, segment.EncodeMetadata(l.id.ID))
-	l.segments.add(first)
-	return nil
-}
-
-// openedFramesLocked appends the frames that create the partition.
-func (l *Log) openedFramesLocked(frames []wal.Frame) []wal.Frame {
-	return append(frames, l.newFrameLocked(wal.Opened, int64(l.id.RaftIndex), 0, []byte(l.name.topic())),
-		l.newFrameLocked(wal.Rolled, 0, 0, indexConfigOf(l.segments.all[0]).Marshal()))
-}
 
 // Open returns the Log for a finished replay. env.WAL must be the resumed WAL. synced is the LSN up to which that WAL
 // is durable, and everything up to it must have been replayed.

@@ -31,6 +31,7 @@ type Pool struct {
 	limit        int64
 	free         [8]sync.Pool // chunk buffers by size class: 4 KiB << n
 	wakeup       chan struct{}
+	filesDue     *time.Timer // see createNextFiles
 	stop         chan struct{}
 	stopped      chan struct{}
 	chunkCounter atomic.Int64 // source of chunk.age
@@ -46,6 +47,7 @@ type Pool struct {
 	noSpace        bool  // the last flush failed because the disk is full
 	closed         bool
 	logs           map[*Log]struct{}
+	deferred       []*Log // see CreateDeferred
 }
 
 // NewPool starts a pool of limit bytes (0 = DefaultTailLimit). Close stops it.
@@ -55,7 +57,7 @@ func NewPool(limit int64) *Pool {
 	}
 	p := &Pool{
 		limit: limit, wakeup: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{}),
-		logs: map[*Log]struct{}{},
+		filesDue: time.NewTimer(deferredFilesDelay), logs: map[*Log]struct{}{},
 	}
 	p.spaceFreed.L = &p.mu
 	p.retry = time.AfterFunc(flushRetryDelay, p.spaceFreed.Broadcast)
@@ -228,10 +230,12 @@ func (p *Pool) runFlusher() {
 		select {
 		case <-p.stop:
 			return
+		case <-p.filesDue.C:
+			p.createNextFiles()
 		case <-p.wakeup:
-		}
-		if p.needsFlush.Load() {
-			p.flushOldest()
+			if p.needsFlush.Load() {
+				p.flushOldest()
+			}
 		}
 	}
 }

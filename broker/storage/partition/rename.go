@@ -83,6 +83,14 @@ func visibleName(topic string) string {
 
 // prepareRename makes sure that recovery can follow the renames.
 func (c *Checkpointer) prepareRename(all []Renaming) error {
+	for _, r := range all {
+		// Only a directory can record the new name. After any other error the log is offline, and needs none.
+		if r.Log != nil {
+			if err := r.Log.createDeferredFiles(); isNoSpace(err) {
+				return err
+			}
+		}
+	}
 	// Recovery accepts another directory name only if that or the recorded one is hidden; see ident.IsRename. So a
 	// checkpoint must record the hidden name of a topic that is revealed under a new name.
 	if slices.ContainsFunc(all, func(r Renaming) bool {

@@ -21,6 +21,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // from it ends the call. Scrub returns the number of bytes read, and a *segment.Error for the first corruption that a
 // second read confirms.
 func (l *Log) Scrub(pace func(bytes int) error) (read int64, err error) {
+	l.ioMu.Lock()
+	lacksFiles := l.lacksFiles
+	l.ioMu.Unlock()
+	if lacksFiles {
+		return 0, nil
+	}
 	l.mu.Lock()
 	segs := slices.Clone(l.segments.all)
 	l.mu.Unlock()

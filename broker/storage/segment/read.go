@@ -76,6 +76,10 @@ func (s *Segment) newReadView() (readView, error) {
 	if err := s.load(); err != nil {
 		return readView{}, err
 	}
+	// An empty segment may have no files yet.
+	if s.Size() == 0 {
+		return readView{next: s.base, newest: batch.NoTimestamp}, nil
+	}
 	if err := s.openAll(); err != nil {
 		return readView{}, err
 	}

@@ -84,22 +84,39 @@ type readHint struct{ offset, pos int64 }
 // Create creates an empty segment. It fails with fs.ErrExist if the .log exists, and truncates stale index files. It
 // does not fsync.
 func Create(fs vfs.FS, dir string, base int64, o Options) (*Segment, error) {
+	s := NewEmpty(fs, dir, base, o)
+	if err := s.CreateFiles(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// NewEmpty returns an empty segment without files. It can be read at once, and changed after CreateFiles.
+func NewEmpty(fs vfs.FS, dir string, base int64, o Options) *Segment {
 	s := newSegment(fs, dir, base, o)
-	var err error
-	if s.log, err = fs.OpenFile(s.path(Log), os.O_CREATE|os.O_EXCL|os.O_RDWR); err != nil {
-		return nil, fmt.Errorf("create segment: %w", err)
-	}
-	if s.index, err = fs.OpenFile(s.path(Index), os.O_CREATE|os.O_TRUNC|os.O_RDWR); err == nil {
-		s.times, err = fs.OpenFile(s.path(TimeIndex), os.O_CREATE|os.O_TRUNC|os.O_RDWR)
-	}
-	if err != nil {
-		// The .log is removed again, because a retry of Create would otherwise fail with fs.ErrExist.
-		err = errors.Join(err, s.Close(), fs.Remove(s.path(Log)))
-		return nil, fmt.Errorf("create segment: %w", err)
-	}
 	s.loaded = true
 	s.timeCheck = timeIndexCheck{done: true, entries: math.MaxInt64, newest: s.ix.last}
-	return s, nil
+	return s
+}
+
+// CreateFiles creates the files of a segment from NewEmpty, as Create describes. It may be called again after an error.
+func (s *Segment) CreateFiles() (err error) {
+	// The files are opened without mu, because Size is called under the locks that appends need.
+	var opened Segment
+	if opened.log, err = s.fs.OpenFile(s.path(Log), os.O_CREATE|os.O_EXCL|os.O_RDWR); err != nil {
+		return fmt.Errorf("create segment: %w", err)
+	}
+	if opened.index, err = s.fs.OpenFile(s.path(Index), os.O_CREATE|os.O_TRUNC|os.O_RDWR); err == nil {
+		opened.times, err = s.fs.OpenFile(s.path(TimeIndex), os.O_CREATE|os.O_TRUNC|os.O_RDWR)
+	}
+	if err != nil {
+		// The .log is removed again, because a retry would otherwise fail with fs.ErrExist.
+		return fmt.Errorf("create segment: %w", errors.Join(err, opened.Close(), s.fs.Remove(s.path(Log))))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.log, s.index, s.times = opened.log, opened.index, opened.times
+	return nil
 }
 
 // Open opens a segment whose first size bytes are known to hold complete batches. A size of -1 means the whole file.

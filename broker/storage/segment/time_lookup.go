@@ -130,7 +130,7 @@ type TimestampMatch struct {
 // there is none.
 func (s *Segment) OffsetForTime(ms, from int64, b Bounds) (r TimestampMatch, ok bool, err error) {
 	v, err := s.newReadView()
-	if err != nil {
+	if err != nil || v.size == 0 {
 		return r, false, err
 	}
 	p, err := s.checkTimeIndex(v)
