@@ -27,6 +27,7 @@ const (
 
 var workloads = map[string]workload{
 	"sync64":   {[]string{"-mode sync -conns 64"}, withCosts(recordRate, median)},
+	"sync8":    {[]string{"-mode sync -conns 8"}, withCosts(recordRate, median)},
 	"sync1":    {[]string{"-mode sync -conns 1"}, withCosts(median)},
 	"mixed":    {[]string{"-mode sync -conns 8", largeBatches}, []metric{recordRate, p99}},
 	"batch10":  {[]string{largeBatches}, withCosts(byteRate)},

@@ -38,7 +38,11 @@ func (l *Log) Commit() {
 		l.wakeCommitter()
 		return
 	}
-	l.writeQueued(false)
+	if l.gathering.isDue() {
+		l.wakeCommitter() // the request is not alone
+	} else {
+		l.writeQueued(false)
+	}
 	l.committing.Unlock()
 }
 
@@ -92,9 +96,7 @@ func (l *Log) append(frames []wal.Frame, r request) wal.LSN {
 	l.queue.frames = append(l.queue.frames, frames...)
 	l.queue.requests = append(l.queue.requests, r)
 	l.queue.bytes += r.bytes
-	if len(l.queue.requests) == 1 {
-		l.queue.since = time.Now()
-	}
+	l.noteArrivalLocked()
 	l.mu.Unlock()
 	l.queued.Add(int64(r.bytes))
 	// With DeferCommit, the frames stay queued until Commit is called or another request wakes the committer.

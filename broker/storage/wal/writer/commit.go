@@ -53,6 +53,7 @@ func (l *Log) writeQueued(all bool) {
 // the disk busy, a group is encoded while the previous one is being written (encodeGroup), but its write starts only
 // after the previous one has completed (finishInFlight).
 func (l *Log) drainQueue() bool {
+	l.gather()
 	taken := &l.taken
 	// mu is held only for the swap, so that Append never waits for the disk and callbacks can call Append.
 	l.mu.Lock()
@@ -75,6 +76,7 @@ func (l *Log) drainQueue() bool {
 	l.finishInFlight()
 	l.enc.ReleaseOversized()
 	l.inFlightEnc.ReleaseOversized()
+	l.planGathering(taken)
 	l.queued.Add(-int64(taken.bytes))
 	// Queued bytes count towards MaxBytes, so draining the queue can take the log below the limit even though no
 	// segment was freed.

@@ -66,6 +66,8 @@ type Log struct {
 	quit            chan struct{}
 	maintenanceDone sync.WaitGroup
 	stats           counters
+
+	gathering gathering
 }
 
 // liveSegment is a segment that has not been freed. Its Synced field is its last LSN.
@@ -130,6 +132,7 @@ func newLog(o Options) (*Log, error) {
 		idle:            time.NewTimer(time.Hour),
 		failed:          make(chan struct{}),
 		wake:            make(chan struct{}, 1),
+		gathering:       newGathering(),
 		done:            make(chan struct{}),
 		maintenanceWake: make(chan struct{}, 1),
 		quit:            make(chan struct{}),

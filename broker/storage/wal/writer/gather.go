@@ -1,0 +1,102 @@
+package writer
+
+import "time"
+
+// Producers that wait for their acknowledgements send their next requests together. If the committer wrote the first of
+// those at once, the others would wait for two fsyncs. So after a shared group, it briefly waits for as many requests
+// as were outstanding.
+const (
+	minGatherRequests = 3                // with fewer, the committer never waits
+	maxGatherBytes    = 256 << 10        // a larger group gains little from growing
+	maxGatherDelay    = time.Millisecond // counted from the end of the previous group
+
+	// A wait is futile if it times out, and its requests have all arrived within futileSpread, as those of a single
+	// client do. The following futileGroups are then written at once.
+	futileSpread = maxGatherDelay / 8
+	futileGroups = 32
+)
+
+// gathering is the state of that wait.
+type gathering struct {
+	complete chan struct{} // signals that the awaited requests are queued
+	timer    *time.Timer
+
+	// These fields are guarded by Log.committing.
+	expected int
+	deadline time.Time
+	skips    int // the remaining groups after a futile wait
+
+	// These fields are guarded by Log.mu.
+	awaited     int // 0 unless the committer is waiting
+	lastArrival time.Time
+}
+
+func newGathering() gathering {
+	return gathering{complete: make(chan struct{}, 1), timer: time.NewTimer(0)}
+}
+
+func (g *gathering) isDue() bool {
+	return g.expected >= minGatherRequests && time.Now().Before(g.deadline)
+}
+
+func (q *queue) holds(requests int) bool {
+	return len(q.requests) >= requests || q.bytes >= maxGatherBytes
+}
+
+// planGathering decides how many requests the group after the written ones waits for.
+func (l *Log) planGathering(written *queue) {
+	g := &l.gathering
+	g.expected = 0
+	if g.skips > 0 {
+		g.skips--
+	} else if written.bytes < maxGatherBytes {
+		l.mu.Lock()
+		g.expected, g.deadline = len(written.requests)+len(l.queue.requests), time.Now().Add(maxGatherDelay)
+		l.mu.Unlock()
+	}
+}
+
+// gather waits for the requests that planGathering expects.
+func (l *Log) gather() {
+	g := &l.gathering
+	if !g.isDue() {
+		return
+	}
+	g.timer.Reset(time.Until(g.deadline))
+	defer g.timer.Stop()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g.awaited = g.expected
+	// The loop ignores a signal that an earlier wait has left.
+	for timedOut := false; !l.queue.holds(g.awaited); {
+		if timedOut {
+			if len(l.queue.requests) > 0 && g.lastArrival.Sub(l.queue.since) < futileSpread {
+				g.skips = futileGroups
+			}
+			break
+		}
+		l.mu.Unlock()
+		select {
+		case <-g.complete:
+		case <-g.timer.C:
+			timedOut = true
+		}
+		l.mu.Lock()
+	}
+	g.awaited = 0
+}
+
+// noteArrivalLocked follows the queuing of a request.
+func (l *Log) noteArrivalLocked() {
+	g := &l.gathering
+	g.lastArrival = time.Now()
+	if len(l.queue.requests) == 1 {
+		l.queue.since = g.lastArrival
+	}
+	if g.awaited > 0 && l.queue.holds(g.awaited) {
+		select {
+		case g.complete <- struct{}{}:
+		default:
+		}
+	}
+}

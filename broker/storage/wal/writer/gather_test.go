@@ -1,0 +1,44 @@
+package writer
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/internal/vfs"
+)
+
+// The simulated clock stands still during a write, so any time that passes is the committer's wait.
+func TestGathering(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, err := Create(testOptions(vfs.NewMem(1), "/wal", 5))
+		must(t, err)
+		defer l.Close()
+		// round sends requests with a gap between them, and checks how long the last one waits.
+		round := func(what string, requests int, gap time.Duration, wantGroups uint64, wantWait time.Duration) {
+			before, done := l.Stats().Groups, make(chan error, requests)
+			for i := range requests {
+				time.Sleep(gap)
+				f := testFrame(0, 0, 10)
+				f.DeferCommit = gap == 0 && i < requests-1
+				l.Append([]wal.Frame{f}, func(err error) { done <- err })
+			}
+			sent := time.Now()
+			for range requests {
+				must(t, <-done)
+			}
+			synctest.Wait()
+			if groups, wait := l.Stats().Groups-before, time.Since(sent); groups != wantGroups || wait != wantWait {
+				t.Errorf("%s: %d groups after a wait of %v", what, groups, wait)
+			}
+		}
+		const gap = maxGatherDelay / 10
+		round("separate requests", 3, gap, 3, 0)
+		round("a shared group", 5, 0, 1, 0)
+		round("the same producers", 5, gap, 1, 0)
+		round("one producer fewer", 4, gap, 1, maxGatherDelay-4*gap)
+		round("a single client", 3, 0, 1, maxGatherDelay)
+		round("after the futile wait", 1, 0, 1, 0)
+	})
+}
