@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/tick"
 )
 
 // loopState is owned by the event loop's goroutine. The loop never waits for the disk, except in a single-member
@@ -63,7 +65,7 @@ type proposalResult struct {
 // runLoop is the event loop. It runs until the node stops or fails.
 func (n *Node) runLoop() {
 	defer n.failAllRequests()
-	ticker := time.NewTicker(n.opts.Tick)
+	ticker := time.NewTimer(tick.Until(n.opts.Tick))
 	defer ticker.Stop()
 	// A single member elects itself at once, and can commit its whole log before Start returns.
 	if n.singleMember {
@@ -89,6 +91,7 @@ func (n *Node) runLoop() {
 		case <-n.stop:
 			return
 		case <-ticker.C:
+			ticker.Reset(tick.Until(n.opts.Tick))
 			n.tick()
 		case p := <-n.proposals:
 			n.queued = append(n.queued, p)
@@ -185,6 +188,8 @@ func (n *Node) tick() {
 
 // drainProposals queues the proposals that are already waiting, so that they share one fsync.
 func (n *Node) drainProposals() {
+	// The commands of one request come from separate goroutines, and the first of them has woken this one.
+	runtime.Gosched()
 	for len(n.queued) < 1024 {
 		select {
 		case p := <-n.proposals:
@@ -203,7 +208,7 @@ func (n *Node) submitQueued() {
 	}
 	st := n.rawNode.BasicStatus()
 	for len(n.queued) > 0 {
-		p := n.queued[0]
+		p, count := n.queued[0], 1
 		switch {
 		case p.ctx.Err() != nil:
 			p.done <- proposalResult{err: p.ctx.Err()}
@@ -213,7 +218,8 @@ func (n *Node) submitQueued() {
 			// Proposals are submitted in order, so those after the membership change wait too.
 			return
 		default:
-			err := n.submitToRaft(p)
+			batch := nextBatch(n.queued)
+			err := n.submitToRaft(batch)
 			// The proposal is submitted again after the next event, unless its context is done by then.
 			if errors.Is(err, raft.ErrProposalDropped) {
 				n.queued = slices.DeleteFunc(n.queued, func(p *proposal) bool { return p.ctx.Err() != nil })
@@ -223,10 +229,25 @@ func (n *Node) submitQueued() {
 				p.done <- proposalResult{err: fmt.Errorf("propose: %w", err)}
 				break
 			}
-			n.proposed = append(n.proposed, p)
+			n.proposed, count = append(n.proposed, batch...), len(batch)
 		}
-		n.queued = n.queued[1:]
+		n.queued = n.queued[count:]
 	}
+}
+
+// maxBatchBytes limits the commands that are submitted together.
+const maxBatchBytes = 64 << 10
+
+// nextBatch returns the first proposal, and the following ones that can share its messages to the other members.
+func nextBatch(queued []*proposal) []*proposal {
+	size := 0
+	for i, p := range queued {
+		size += len(p.data)
+		if p.change != nil || p.ctx.Err() != nil || size > maxBatchBytes {
+			return queued[:max(i, 1)]
+		}
+	}
+	return queued
 }
 
 // handleReady processes one Ready. Messages that do not depend on durable state are sent at once. The others are

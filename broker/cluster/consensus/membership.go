@@ -32,11 +32,15 @@ func (n *Node) canChangeMembership() bool {
 }
 
 // submitToRaft proposes a command or a membership change.
-func (n *Node) submitToRaft(p *proposal) error {
-	if p.change != nil {
-		return n.rawNode.ProposeConfChange(p.change)
+func (n *Node) submitToRaft(batch []*proposal) error {
+	if change := batch[0].change; change != nil {
+		return n.rawNode.ProposeConfChange(change)
 	}
-	return n.rawNode.Propose(p.data)
+	m := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(n.opts.MemberID)}
+	for _, p := range batch {
+		m.Entries = append(m.Entries, &raftpb.Entry{Data: p.data})
+	}
+	return n.rawNode.Step(m)
 }
 
 // isOnlyMember reports whether c contains this member and no other voter or learner.
