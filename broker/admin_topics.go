@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
@@ -34,8 +35,8 @@ type TopicSpec struct {
 // TopicResult is the topic that CreateTopics has created, or would create.
 type TopicResult struct {
 	Topic   *metadata.Topic // nil after an error; without an ID if the request was only validated
-	Configs []config.Entry
-	Err     error // an *Error
+	Configs []config.Entry  // results may share it
+	Err     error           // an *Error
 }
 
 // CreateTopics creates topics, each independently of the others. When it returns, this node has opened its replicas of
@@ -48,19 +49,25 @@ func (a *Admin) CreateTopics(ctx context.Context, specs []TopicSpec, validateOnl
 		}
 		return results
 	}
-	// Each topic is planned on an image that has the topics before it, so that their replicas are balanced together.
+	// Each topic is planned on an image that has the topics before it, so that their names cannot collide.
 	planned := *a.meta.Image()
-	planned.Topics, planned.TopicsByID = maps.Clone(planned.Topics), maps.Clone(planned.TopicsByID)
+	planned.Topics = maps.Clone(planned.Topics)
+	placer := metadata.NewPlacer(&planned)
+	defaults := sync.OnceValue(func() []config.Entry { return a.meta.Config().TopicEntries(nil) })
 	var commands []proto.Message
 	var specIndexes []int // of each command
 	for i, spec := range specs {
-		command, topic, err := a.planTopic(&planned, spec)
+		command, topic, err := a.planTopic(&planned, placer, spec)
 		if err != nil {
 			results[i].Err = node.AsError(err)
 			continue
 		}
-		planned.Topics[topic.Name], planned.TopicsByID[[16]byte(command.Id)] = topic, topic
-		results[i] = TopicResult{Topic: topic, Configs: a.meta.Config().TopicEntries(topic.Configs)}
+		planned.Topics[topic.Name], results[i].Topic = topic, topic
+		if len(topic.Configs) == 0 {
+			results[i].Configs = defaults()
+		} else {
+			results[i].Configs = a.meta.Config().TopicEntries(topic.Configs)
+		}
 		commands, specIndexes = append(commands, command), append(specIndexes, i)
 	}
 	if validateOnly {
@@ -90,7 +97,9 @@ func (a *Admin) createTopic(ctx context.Context, spec TopicSpec) error {
 
 // planTopic validates a spec against the metadata. It returns the command that creates the topic, and a preview of the
 // topic.
-func (a *Admin) planTopic(image *metadata.Image, spec TopicSpec) (*metapb.CreateTopic, *metadata.Topic, error) {
+func (a *Admin) planTopic(
+	image *metadata.Image, placer *metadata.Placer, spec TopicSpec,
+) (*metapb.CreateTopic, *metadata.Topic, error) {
 	if err := checkNewTopicName(image, spec.Name); err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +108,7 @@ func (a *Admin) planTopic(image *metadata.Image, spec TopicSpec) (*metapb.Create
 			return nil, nil, err
 		}
 	}
-	assignment, err := assignReplicas(image, spec, a.meta.Config())
+	assignment, err := assignReplicas(image, placer, spec, a.meta.Config())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -183,7 +192,9 @@ func checkTopicNameSyntax(name string) error {
 }
 
 // assignReplicas returns the replicas of every partition: the validated assignment of the spec, or a new one.
-func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) ([][]int32, error) {
+func assignReplicas(
+	image *metadata.Image, placer *metadata.Placer, spec TopicSpec, cfg *config.Config,
+) ([][]int32, error) {
 	if len(spec.Assignment) > 0 {
 		if spec.Partitions != -1 || spec.ReplicationFactor != -1 {
 			return nil, node.Errorf(kerr.InvalidRequest,
@@ -196,6 +207,7 @@ func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) (
 					"partitions must be numbered from 0 without a gap; %d is out of place", index)
 			}
 			assignment[index] = replicas
+			placer.Add(replicas)
 		}
 		return assignment, checkAssignment(image, assignment, len(assignment[0]))
 	}
@@ -210,7 +222,7 @@ func assignReplicas(image *metadata.Image, spec TopicSpec, cfg *config.Config) (
 		return nil, node.Errorf(kerr.InvalidPartitions,
 			"the number of partitions must be between 1 and %d, not %d", maxPartitionsPerRequest, count)
 	}
-	assignment, err := metadata.PlaceReplicas(image, int(count), int(factor))
+	assignment, err := placer.Place(int(count), int(factor))
 	if err != nil && spec.ReplicationFactor == -1 && factor > 1 {
 		return nil, node.Errorf(kerr.InvalidReplicationFactor, "default.replication.factor is %d: specify a smaller "+
 			"replication factor, or lower the setting in each node's properties file and restart the node; %v",

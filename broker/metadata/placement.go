@@ -56,13 +56,13 @@ func (im *Image) UsableBrokers() int {
 // racks as possible. It balances leaders, replicas and each leader's first successor, first within the topic and then
 // across the cluster. The result is deterministic.
 func PlaceReplicas(image *Image, partitions, replicas int) ([][]int32, error) {
-	return placeReplicas(image, nil, partitions, replicas)
+	return NewPlacer(image).Place(partitions, replicas)
 }
 
 // PlaceNewPartitions is like PlaceReplicas for partitions that are added to a topic. They get the topic's replication
 // factor.
 func PlaceNewPartitions(image *Image, t *Topic, partitions int) ([][]int32, error) {
-	return placeReplicas(image, t.Partitions, partitions, len(t.Partitions[0].targetReplicas()))
+	return NewPlacer(image).place(t.Partitions, partitions, len(t.Partitions[0].targetReplicas()))
 }
 
 // targetReplicas returns the replicas that the partition will have after the current reassignment, if there is one.
@@ -79,14 +79,20 @@ type brokerLoad struct {
 	secondReplicas    map[int32]int // by preferred leader: the partitions in which this broker is second
 }
 
-func (b *brokerLoad) add(position int, replicas []int32) {
-	b.replicas++
-	switch position {
+// add counts the replica that a broker has of a partition, if it has one.
+func (b *brokerLoad) add(broker int32, replicas []int32) {
+	switch slices.Index(replicas, broker) {
+	case -1:
+		return
 	case 0:
 		b.leaders++
 	case 1:
+		if b.secondReplicas == nil {
+			b.secondReplicas = map[int32]int{}
+		}
 		b.secondReplicas[replicas[0]]++
 	}
+	b.replicas++
 }
 
 // candidate is a broker that can be assigned replicas.
@@ -97,47 +103,62 @@ type candidate struct {
 	topic, all brokerLoad
 }
 
-func placeReplicas(image *Image, siblings []Partition, partitions, replicas int) ([][]int32, error) {
-	var list []*candidate
-	byID := map[int32]*candidate{}
-	for id, b := range image.Brokers {
-		if !image.IsCordoned(id) {
-			c := &candidate{
-				id: id, rack: b.Rack, fenced: b.Fenced, topic: brokerLoad{secondReplicas: map[int32]int{}},
-				all: brokerLoad{secondReplicas: map[int32]int{}},
-			}
-			byID[id], list = c, append(list, c)
+// Placer places several new topics, so that their replicas are balanced together.
+type Placer struct {
+	image      *Image
+	candidates []*candidate // sorted by ID, so that ties resolve the same way every time
+}
+
+// NewPlacer counts the load of the brokers. A partition that is being reassigned counts where it will end up.
+func NewPlacer(image *Image) *Placer {
+	p := &Placer{image: image}
+	for _, id := range slices.Sorted(maps.Keys(image.Brokers)) {
+		if b := image.Brokers[id]; !image.IsCordoned(id) {
+			p.candidates = append(p.candidates, &candidate{id: id, rack: b.Rack, fenced: b.Fenced})
 		}
 	}
-	if err := checkReplicationFactor(image, replicas); err != nil {
-		return nil, err
-	}
-	// The brokers come from a map. Sorting them makes ties resolve the same way every time.
-	slices.SortFunc(list, func(a, b *candidate) int { return cmp.Compare(a.id, b.id) })
-	count := func(replicas []int32, of func(*candidate) *brokerLoad) {
-		for i, n := range replicas {
-			if c := byID[n]; c != nil {
-				of(c).add(i, replicas)
-			}
-		}
-	}
-	topic, all := func(c *candidate) *brokerLoad { return &c.topic }, func(c *candidate) *brokerLoad { return &c.all }
-	// Count the existing load, for the whole cluster and for the topic. A partition that is being reassigned counts
-	// where it will end up.
 	for _, t := range image.TopicsByID {
 		for i := range t.Partitions {
-			count(t.Partitions[i].targetReplicas(), all)
+			p.Add(t.Partitions[i].targetReplicas())
 		}
 	}
+	return p
+}
+
+// Add counts a partition that neither the image nor this Placer has placed.
+func (p *Placer) Add(replicas []int32) {
+	for _, c := range p.candidates {
+		c.all.add(c.id, replicas)
+	}
+}
+
+func (p *Placer) addToTopic(replicas []int32) {
+	for _, c := range p.candidates {
+		c.topic.add(c.id, replicas)
+	}
+}
+
+// Place is like PlaceReplicas, and counts its result for the next call.
+func (p *Placer) Place(partitions, replicas int) ([][]int32, error) {
+	return p.place(nil, partitions, replicas)
+}
+
+func (p *Placer) place(siblings []Partition, partitions, replicas int) ([][]int32, error) {
+	if err := checkReplicationFactor(p.image, replicas); err != nil {
+		return nil, err
+	}
+	for _, c := range p.candidates {
+		c.topic = brokerLoad{}
+	}
 	for i := range siblings {
-		count(siblings[i].targetReplicas(), topic)
+		p.addToTopic(siblings[i].targetReplicas())
 	}
 	// Each new partition is added to the load before the next one is placed.
 	assignment := make([][]int32, partitions)
 	for i := range assignment {
-		assignment[i] = chooseReplicas(list, replicas)
-		count(assignment[i], topic)
-		count(assignment[i], all)
+		assignment[i] = chooseReplicas(p.candidates, replicas)
+		p.addToTopic(assignment[i])
+		p.Add(assignment[i])
 	}
 	return assignment, nil
 }

@@ -203,23 +203,16 @@ func absentNodes(image *metadata.Image) []int32 {
 
 // createTopics creates fed topics, with at most as many replicas as there are nodes.
 func (j *restoreJob) createTopics(ctx context.Context, image *metadata.Image, topics []*restore.Topic) error {
-	// Placement balances the whole cluster, so it must see the topics that are placed but not created yet.
-	planned := *image
-	planned.TopicsByID = maps.Clone(image.TopicsByID)
+	placer := metadata.NewPlacer(image)
 	settings := j.Static.WithDynamic(image.BrokerConfigs[metadata.DefaultBroker], nil)
 	var commands []proto.Message
 	var pinned, reduced []string
 	for _, t := range topics {
-		assignment, err := metadata.PlaceReplicas(&planned, len(t.Partitions), min(t.Replicas, image.UsableBrokers()))
+		assignment, err := placer.Place(len(t.Partitions), min(t.Replicas, image.UsableBrokers()))
 		if err != nil {
 			return fmt.Errorf("topic %s: %w", t.Name, err)
 		}
-		id, placed := j.plan.ClusterTopicID(t), &metadata.Topic{}
-		for _, replicas := range assignment {
-			placed.Partitions = append(placed.Partitions, metadata.Partition{Replicas: replicas})
-		}
-		planned.TopicsByID[id] = placed
-		commands = append(commands, j.plan.CreateTopic(t, id, assignment, settings))
+		commands = append(commands, j.plan.CreateTopic(t, j.plan.ClusterTopicID(t), assignment, settings))
 		if len(j.plan.InheritedSettings(t, settings)) > 0 {
 			pinned = append(pinned, t.Name)
 		}
