@@ -134,6 +134,20 @@ func (t *LogTable) OpenLogsByID() map[ident.TopicPartition]*partition.Log {
 	return maps.Clone(t.open)
 }
 
+// OpenLogsOf returns a new map of the open logs of some topics.
+func (t *LogTable) OpenLogsOf(topics []*metadata.Topic) map[ident.TopicPartition]*partition.Log {
+	logs := map[ident.TopicPartition]*partition.Log{}
+	for _, topic := range topics {
+		for index := range int32(len(topic.Partitions)) {
+			id := ident.TopicPartition{TopicID: topic.ID, Partition: index}
+			if l := t.OpenLog(id); l != nil {
+				logs[id] = l
+			}
+		}
+	}
+	return logs
+}
+
 // SelectOpen returns the open logs that match. It calls match with the table's read lock held.
 func (t *LogTable) SelectOpen(
 	match func(ident.TopicPartition, *partition.Log) bool,

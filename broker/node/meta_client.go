@@ -166,8 +166,11 @@ func (m *MetaClient) RecoveryEpoch() uint32 {
 	return 0
 }
 
-// WakeReconciler requests a round of the reconciler although the metadata has not changed.
-func (m *MetaClient) WakeReconciler() { m.State.notify() }
+// WakeReconciler requests a full round of the reconciler, although the metadata has not changed.
+func (m *MetaClient) WakeReconciler() {
+	m.Rounds.fullRoundNeeded.Store(true)
+	m.State.notify()
+}
 
 // Changes returns a channel that holds a value while the reconciler has work.
 func (m *MetaClient) Changes() <-chan struct{} { return m.State.changed }

@@ -45,7 +45,7 @@ func (m stateMachine) Apply(index uint64, data []byte) (result metadata.Result) 
 	defer m.toReconcile.mu.Unlock()
 	before := m.Image().Archive
 	m.deletions.observe(m.State, func() { result = m.State.Apply(index, data) })
-	// The archive commits a head every few seconds, and a round of the reconciler visits every partition.
+	// The archive commits a head every few seconds, and a round of the reconciler visits every topic.
 	if m.Image().Archive != before {
 		m.wakeWaiters()
 		return result

@@ -245,7 +245,10 @@ type observedState struct {
 func (s observedState) Apply(index uint64, data []byte) metadata.Result {
 	before := s.Image()
 	result := s.stateMachine.Apply(index, data)
-	s.events.observe(before, s.Image())
+	// A command that creates a topic changes no other, and a request may have hundreds of such commands.
+	if after := s.Image(); len(after.TopicsByID) <= len(before.TopicsByID) {
+		s.events.observe(before, after)
+	}
 	return result
 }
 

@@ -17,6 +17,8 @@ type ReconcileRounds struct {
 	last atomic.Pointer[ReconcileRound] // only the reconciler replaces it
 	// retryNeeded is set by RequestRetry and cleared by TakeRetry.
 	retryNeeded atomic.Bool
+	// fullRoundNeeded is set by RequestRetry and MetaClient.WakeReconciler, and cleared by TakeFullRound.
+	fullRoundNeeded atomic.Bool
 }
 
 // ReconcileRound is the immutable result of one round of the reconciler.
@@ -46,7 +48,13 @@ func (r *ReconcileRounds) Publish(index uint64, failed map[[16]byte]error) {
 }
 
 // RequestRetry records that a step of the reconciler has failed.
-func (r *ReconcileRounds) RequestRetry() { r.retryNeeded.Store(true) }
+func (r *ReconcileRounds) RequestRetry() {
+	r.retryNeeded.Store(true)
+	r.fullRoundNeeded.Store(true)
+}
+
+// TakeFullRound reports whether something other than the metadata has given the reconciler work since the last call.
+func (r *ReconcileRounds) TakeFullRound() bool { return r.fullRoundNeeded.Swap(false) }
 
 // TakeRetry reports whether a step has failed since the last call. The caller then requests another round. It is
 // called after retention, and when a full disk has space again.

@@ -8,9 +8,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/wal/writer"
+	"chronik.dev/chronik/internal/tick"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 const (
@@ -65,12 +68,22 @@ func (s *Storage) CheckpointCount() uint64 { return s.checkpointCount.Load() }
 // ResetGrowth makes the current size of the WAL the one from which the next checkpoint becomes due.
 func (s *Storage) ResetGrowth() { s.liveAtCheckpoint.Store(s.wal.LiveBytes()) }
 
-// unflushedBytes returns how many accepted bytes are in tail memory. It is 0 before the logs are opened.
+// unflushedBytes returns the disk space that the records in tail memory and the deferred files will need. It is 0
+// before the logs are opened.
 func (s *Storage) unflushedBytes() int64 {
 	if s.env == nil || s.env.Pool == nil {
 		return 0
 	}
-	return s.env.Pool.Used()
+	return s.env.Pool.Used() + int64(s.env.Pool.DeferredLogs())*newLogInodes*logstate.BlockSize
+}
+
+// newLogInodes is the number of inodes that a partition with one segment can have.
+const newLogInodes = 8
+
+// CanDeferFiles reports whether the disk has ample space and inodes for another partition.CreateDeferred. A partition
+// whose files cannot be created would keep the WAL from being recycled.
+func (s *Storage) CanDeferFiles() bool {
+	return !s.space.IsLow() && vfs.FreeInodes(s.env.Dir) > uint64(s.env.Pool.DeferredLogs()+1)*2*newLogInodes
 }
 
 // WaitForWALSpace waits while the WAL is at its size limit, until a checkpoint frees space. A draining node does not
@@ -96,8 +109,6 @@ func (s *Storage) WaitForWALSpace() error {
 // chronik.checkpoint.bytes, when it is at its size limit, or after chronik.checkpoint.interval.ms if anything was
 // written.
 func (s *Storage) RunCheckpoints() {
-	ticker := time.NewTicker(CheckpointPollInterval)
-	defer ticker.Stop()
 	lastTime, lastLSN := time.Now(), s.wal.Synced()
 	var spaceChecked time.Time
 	var retryAt time.Time // zero unless the last checkpoint failed for lack of disk space or file descriptors
@@ -105,7 +116,7 @@ func (s *Storage) RunCheckpoints() {
 		select {
 		case <-s.life.Quit():
 			return
-		case <-ticker.C:
+		case <-tick.After(CheckpointPollInterval):
 		}
 		if now := time.Now(); now.Sub(spaceChecked) >= lowSpaceInterval {
 			spaceChecked = now

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
@@ -43,6 +44,9 @@ type Reconciler struct {
 	// markerNodes are the other nodes that datadir.MemberFile lists, if markerCurrent is set.
 	markerNodes   []int32
 	markerCurrent bool
+	// directCreations counts the replicas whose files the reconciler has created itself since burstBegan.
+	directCreations int
+	burstBegan      time.Time
 }
 
 // New creates the reconciler of a node.
@@ -132,11 +136,16 @@ func (r *Reconciler) reconcile(previous, image *metadata.Image) (failed map[[16]
 	// The configuration is applied first, because the steps below derive the settings of the logs from it.
 	r.Meta.ApplyDynamicConfig(image)
 	r.coordinators.FollowTopics(previous, image)
-	// Drops come first, because a topic that was recreated needs the directory names of its predecessor.
-	dropped := r.dropRemoved(image)
-	r.quarantineUnexplained(image)
-	failed = r.renameReplicas(image)
-	for _, t := range image.TopicsByID {
+	topics, isFull := r.selectTopics(previous, image)
+	failed = map[[16]byte]error{}
+	var dropped [][16]byte
+	if isFull {
+		// Drops come first, because a topic that was recreated needs the directory names of its predecessor.
+		dropped = r.dropRemoved(image)
+		r.quarantineUnexplained(image)
+		failed = r.renameReplicas(image)
+	}
+	for _, t := range topics {
 		if err := r.openTopic(t); err != nil {
 			r.Logger.Warn("cannot open the partitions of a topic; retrying", "topic", t.Name, "error", err)
 			failed[t.ID] = err
@@ -145,7 +154,7 @@ func (r *Reconciler) reconcile(previous, image *metadata.Image) (failed map[[16]
 	}
 	// The roles follow the opening of the logs, and the coordinators follow the roles, because they load only
 	// partitions that this node serves as the leader.
-	r.updateReplicaRoles(image)
+	r.updateReplicaRoles(image, topics, isFull)
 	r.coordinators.UpdateLeadership(image)
 	r.LogLeaderlessPartitions(previous, image)
 	r.reportDrops(dropped)
@@ -191,7 +200,7 @@ func (r *Reconciler) openTopic(t *metadata.Topic) error {
 		if l == nil {
 			var err error
 			identity := logstate.Identity{Topic: t.Name, ID: t.ID, Partition: index, RaftIndex: p.Index}
-			if l, err = partition.Create(r.storage.LogEnv(), identity, cfg); err != nil {
+			if l, err = r.createLog(identity, cfg); err != nil {
 				return node.Errorf(kerr.KafkaStorageError, "%v", err)
 			}
 			r.logs.AddOpen(id, l)
@@ -205,9 +214,32 @@ func (r *Reconciler) openTopic(t *metadata.Topic) error {
 	return nil
 }
 
+// maxDirectCreations is the number of replicas in each second whose files the reconciler creates itself.
+const maxDirectCreations = 8
+
+// createLog creates a replica. The first ones of a burst get their files at once, so that a request learns of a disk
+// that rejects them. The others do not wait for the file system, which would take most of the time.
+func (r *Reconciler) createLog(id logstate.Identity, cfg logstate.Config) (*partition.Log, error) {
+	if time.Since(r.burstBegan) > time.Second {
+		r.burstBegan, r.directCreations = time.Now(), 0
+	}
+	if r.directCreations >= maxDirectCreations && r.storage.CanDeferFiles() {
+		return partition.CreateDeferred(r.storage.LogEnv(), id, cfg)
+	}
+	l, err := partition.Create(r.storage.LogEnv(), id, cfg)
+	if err == nil {
+		r.directCreations++
+	}
+	return l, err
+}
+
 // updateReplicaRoles has the replica manager make the replicated partitions leaders or followers.
-func (r *Reconciler) updateReplicaRoles(image *metadata.Image) {
+func (r *Reconciler) updateReplicaRoles(image *metadata.Image, topics []*metadata.Topic, isFull bool) {
 	if r.replication.Manager() == nil {
+		return
+	}
+	if !isFull {
+		r.replication.Manager().ApplyPart(image, r.logs.OpenLogsOf(topics))
 		return
 	}
 	var brokerEpoch int64

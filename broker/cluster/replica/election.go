@@ -87,6 +87,13 @@ func (m *Manager) compareAll() bool {
 	return true
 }
 
+// needsComparison reports whether compareAll may have work for this replica.
+func (rl *replicatedLog) needsComparison() bool {
+	rl.mu.Lock()
+	defer rl.mu.Unlock()
+	return rl.replica.unverified || rl.replica.NeedsComparison()
+}
+
 // setVerificationTarget tells an unverified follower how far it must copy the leader's log.
 func (rl *replicatedLog) setVerificationTarget(s Session, others []Summary) {
 	rl.mu.Lock()

@@ -11,19 +11,24 @@ const (
 	maxReconnectDelay = time.Second
 )
 
-// connectToLeaders keeps one stream to each of the given leaders, closes all others, and attaches the partitions to
-// their leader's stream.
-func (m *Manager) connectToLeaders(leaders map[int32][]*replicatedLog) {
+// disconnectFormerLeaders closes the streams to all nodes except the given leaders.
+func (m *Manager) disconnectFormerLeaders(leaders map[int32][]*replicatedLog) {
 	m.mu.Lock()
-	if m.closed {
-		m.mu.Unlock()
-		return
-	}
+	defer m.mu.Unlock()
 	for node, l := range m.links {
 		if leaders[node] == nil {
 			l.stop()
 			delete(m.links, node)
 		}
+	}
+}
+
+// connectToLeaders keeps one stream to each of the given leaders, and attaches the partitions to it.
+func (m *Manager) connectToLeaders(leaders map[int32][]*replicatedLog) {
+	m.mu.Lock()
+	if m.closed {
+		m.mu.Unlock()
+		return
 	}
 	conns := map[int32]*conn{}
 	for node := range leaders {

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/tick"
 )
 
 // ErrClosed is returned after the Manager was closed.
@@ -169,83 +170,6 @@ func assignmentOf(p *metadata.Partition, minISR int) Assignment {
 	}
 }
 
-// Apply applies newer metadata. logs are this node's open logs, and brokerEpoch is the epoch under which this process
-// is registered, or 0 if it is not. Roles change only here: when Apply returns, every log leads or follows in the
-// metadata's leader epoch. Partitions with a single replica are skipped, and so are fed ones.
-func (m *Manager) Apply(image *metadata.Image, logs map[ident.TopicPartition]*partition.Log, brokerEpoch int64) {
-	m.applying.Lock()
-	defer m.applying.Unlock()
-	if m.firstEpoch == 0 {
-		m.firstEpoch = brokerEpoch
-	}
-	// First, find or create the replicatedLog of every replicated partition, and work out its assignment.
-	parts, unreplicated := make(map[ident.TopicPartition]*replicatedLog, len(logs)), map[*partition.Log]bool{}
-	assigned := make(map[*replicatedLog]Assignment, len(logs))
-	// Look this up once per topic, because it is the most expensive step of the loop.
-	minISR := map[*metadata.Topic]int{}
-	for id, log := range logs {
-		t := image.TopicsByID[id.TopicID]
-		if t == nil || t.Feed != nil || int(id.Partition) >= len(t.Partitions) {
-			continue
-		}
-		a := t.Partitions[id.Partition]
-		if len(a.Replicas) < 2 || !slices.Contains(a.Replicas, m.opts.NodeID) {
-			unreplicated[log] = a.Leader == m.opts.NodeID
-			continue
-		}
-		p := m.findLog(id)
-		if p == nil || p.log != log {
-			// A broker epoch is a Raft index, so it can be compared with the index of a partition's creation. A log
-			// needs no verification if it was created after this process registered, or if this process has led it as
-			// the only replica.
-			created := m.firstEpoch != 0 && a.Index > uint64(m.firstEpoch)
-			p = m.newReplicatedLog(id, log, created || m.unreplicated[log])
-			log.SetObserver(p)
-		}
-		parts[id] = p
-		topicMinISR, known := minISR[t]
-		if !known {
-			topicMinISR = m.opts.MinISR(t.Name)
-			minISR[t] = topicMinISR
-		}
-		assigned[p] = assignmentOf(&a, topicMinISR)
-	}
-	m.unreplicated = unreplicated
-	// Next, publish the new set of logs together with the metadata that it was built from.
-	m.mu.Lock()
-	if m.closed {
-		m.mu.Unlock()
-		return
-	}
-	before := m.logs
-	m.logs, m.image, m.brokerEpoch = parts, image, brokerEpoch
-	m.mu.Unlock()
-	// The limits are in effect before a new follower can start its session.
-	m.throttle.setLimits(throttleLimitsOf(image, m.opts.NodeID), m.now())
-	// Detach the logs that were removed or replaced.
-	for id, p := range before {
-		if parts[id] != p {
-			p.stopSending()
-		}
-		if parts[id] == nil {
-			p.log.SetObserver(nil)
-		}
-	}
-	// Then change the roles. This may wait for disk operations, so m.mu is not held.
-	leaders := map[int32][]*replicatedLog{}
-	for p, a := range assigned {
-		p.applyAssignment(a, brokerEpoch)
-		if n := p.followedLeader(); n >= 0 {
-			leaders[n] = append(leaders[n], p)
-		}
-	}
-	// Finally, start the sessions of the new roles. Deferred hellos can succeed only now that the leader epochs are
-	// applied.
-	m.connectToLeaders(leaders)
-	m.retryAllDeferredHellos()
-	m.wakeComparer()
-}
-
 // trackFollowerConn registers a follower's stream, or removes it if begins is false. It returns false if the Manager is
 // closed.
 func (m *Manager) trackFollowerConn(c *conn, begins bool) bool {
@@ -278,7 +202,7 @@ func (m *Manager) runTicker() {
 		select {
 		case <-m.ctx.Done():
 			return
-		case <-time.After(min(max(lag/8, 10*time.Millisecond), 250*time.Millisecond)):
+		case <-tick.After(min(max(lag/8, 10*time.Millisecond), 200*time.Millisecond)):
 		}
 		m.mu.RLock()
 		// While a command is in flight, the partitions still tick, but propose nothing.

@@ -3,6 +3,7 @@ package txnrouter
 import (
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/txn"
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 )
 
@@ -10,7 +11,13 @@ import (
 // reports whether any remain. Every new leader does this, so a crash after a takeover leaves no transaction open.
 func (r *Router) AbortFedTransactions() (remaining bool) {
 	results, started := make(chan int16), 0
-	for _, l := range r.logs.OpenLogs() {
+	var takenOver []*metadata.Topic
+	for _, t := range r.meta.Image().TopicsByID {
+		if t.FedBelow > 0 {
+			takenOver = append(takenOver, t)
+		}
+	}
+	for _, l := range r.logs.OpenLogsOf(takenOver) {
 		cfg, id := l.Config(), l.Identity()
 		tp := txn.Partition{Topic: id.Topic, Index: id.Partition}
 		if cfg.Fed || cfg.FedBelow == 0 || !r.isLeaderOf(tp) {

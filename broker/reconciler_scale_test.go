@@ -1,0 +1,83 @@
+package broker
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/test/testenv"
+)
+
+const widePartitions = 40
+
+// createWide creates a topic with so many partitions that the last one gets its files later, and returns that one.
+func (b *Broker) createWide(t *testing.T) *partition.Log {
+	t.Helper()
+	spec := TopicSpec{Name: "t", Partitions: widePartitions, ReplicationFactor: 1}
+	if err := b.createTopic(t.Context(), spec); err != nil {
+		t.Fatal(err)
+	}
+	l, err := b.Log("t", widePartitions-1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l.Log
+}
+
+func TestCrashBeforeFilesExist(t *testing.T) {
+	t.Parallel()
+	for _, settings := range [][]string{nil, {noTrash}} {
+		mem := vfs.NewMem(1)
+		b := startBroker(t, mem, mem, settings...)
+		b.mustProduce(t, b.createWide(t), 2)
+		b.mustDelete(t, "t")
+		b.mustProduce(t, b.createWide(t), 3)
+		var disks []*vfs.Mem
+		for seed := range uint64(5) {
+			disks = append(disks, mem.CrashClone(rand.New(rand.NewPCG(seed, 0))))
+		}
+		for seed, disk := range disks {
+			l, err := startBroker(t, disk, disk, settings...).Log("t", widePartitions-1)
+			if err != nil || l.LogEnd() != 3 {
+				t.Errorf("%v, seed %d: the partition does not have its three records: %v", settings, seed, err)
+			}
+		}
+	}
+}
+
+func TestDeferredFilesDoNotWaitForACheckpoint(t *testing.T) {
+	t.Parallel()
+	mem := vfs.NewMem(1)
+	b := startBroker(t, mem, mem, "chronik.checkpoint.interval.ms=3600000", "chronik.journal.max.bytes=16777216")
+	b.createWide(t)
+	testenv.Eventually(t, "the files of the last partition", func() bool {
+		_, err := mem.Stat(fmt.Sprintf("data/topics/t-%d/%020d.log", widePartitions-1, 0))
+		return err == nil
+	})
+}
+
+func TestNewTopicLeavesOtherReplicasIdle(t *testing.T) {
+	m := newCluster(t, 1, 2, 3)
+	m.awaitThreeVoters()
+	n := m.nodes[1]
+	create := func(name string) {
+		if err := n.createTopic(t.Context(), TopicSpec{Name: name, Partitions: 1, ReplicationFactor: 3}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	create("idle")
+	m.produce("idle")
+	// The attempt is repeated, because a slow machine may cause an election, which activates every replica.
+	attempts := 0
+	m.await("a creation that activates only its own replica", func() bool {
+		m.await("idle replicas", func() bool { return len(n.replication.Manager().ActiveStates()) == 0 })
+		attempts++
+		name := fmt.Sprint("new", attempts)
+		create(name)
+		active := n.replication.Manager().ActiveStates()
+		m.produce(name)
+		return len(active) == 1 && active[0].TopicID == n.Image().Topics[name].ID
+	})
+}
