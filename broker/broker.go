@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chronik.dev/chronik/broker/archive/archiver"
@@ -31,6 +32,7 @@ import (
 	"chronik.dev/chronik/broker/sharing"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
+	"chronik.dev/chronik/internal/tick"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -108,6 +110,8 @@ type Broker struct {
 	background sync.WaitGroup // the goroutines of startBackground
 	closeOnce  sync.Once
 	closeErr   error
+
+	lastCounts atomic.Pointer[partitionCounts] // see countPartitions
 }
 
 // Open locks the data directory and recovers it, or initializes it if it is missing or empty. Errors name the place and
@@ -266,8 +270,6 @@ const directoryCheckInterval = time.Second
 // watchForFailure fails the node when the WAL or Raft has failed, or when the data directory was removed, moved or
 // unmounted. In that case the open files would still accept records, which no restart could find.
 func (b *Broker) watchForFailure() {
-	ticker := time.NewTicker(directoryCheckInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-b.storage.WAL().Failed():
@@ -275,7 +277,7 @@ func (b *Broker) watchForFailure() {
 		case <-b.meta.Raft().Failed():
 			b.life.Fail(b.guard.RaftFailure())
 		case <-b.life.Quit():
-		case <-ticker.C:
+		case <-tick.After(directoryCheckInterval):
 			b.clock.CheckTrusted() // keeps the result of Clock current
 			walDir := b.env.Dir.Path(datadir.WALDir)
 			// Only a missing directory is fatal. Any other error of Stat does not prove that the path is gone.

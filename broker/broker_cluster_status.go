@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 )
 
@@ -48,12 +49,15 @@ type ClusterNode struct {
 // Cluster summarizes all nodes and partitions of the cluster.
 func (b *Broker) Cluster(ctx context.Context) ClusterStatus {
 	image, raft := b.Image(), b.meta.Raft().Status()
-	st := ClusterStatus{Stale: b.lease.HasLostQuorum()}
+	counts := b.countPartitions(image)
+	st := counts.cluster
+	st.Stale = b.lease.HasLostQuorum()
 	nodes := map[int32]*ClusterNode{}
 	for id, r := range image.Brokers {
 		n := &ClusterNode{
 			ID: id, Peer: r.Peer, Rack: r.Rack, Member: r.Member, Fenced: r.Fenced, DiskFull: b.space.IsFull(id),
 			Responsive: b.heartbeats.IsResponsive(id), MetadataLag: -1,
+			Leaders: counts.nodes[id].Leaders, Replicas: counts.nodes[id].Replicas, InSync: counts.nodes[id].InSync,
 		}
 		if id == b.env.NodeID {
 			n.Member = raft.MemberID // metadata format 1 does not record it
@@ -68,10 +72,6 @@ func (b *Broker) Cluster(ctx context.Context) ClusterStatus {
 			}
 		}
 		nodes[id] = n
-	}
-	for _, name := range slices.Sorted(maps.Keys(image.Topics)) { // sorted, because only the first ones are named
-		t := image.Topics[name]
-		st.countPartitions(t, int(b.Config().Topic(t.Configs).MinInsyncReplicas), b.presence(image), nodes)
 	}
 	b.addFollowerLag(ctx, nodes)
 	for _, n := range nodes {
@@ -94,17 +94,53 @@ func (b *Broker) presence(image *metadata.Image) func(node int32) condition.Pres
 	}
 }
 
-// countPartitions adds the partitions of a topic to the totals of the cluster and of its nodes.
-func (st *ClusterStatus) countPartitions(
-	t *metadata.Topic, minISR int, presence func(int32) condition.Presence, nodes map[int32]*ClusterNode,
-) {
+// partitionCounts is the part of a ClusterStatus that needs a pass over all partitions, and what it was derived from.
+type partitionCounts struct {
+	image    *metadata.Image
+	cfg      *config.Config
+	presence map[int32]condition.Presence
+
+	cluster ClusterStatus
+	nodes   map[int32]*ClusterNode
+}
+
+// countPartitions counts the partitions of an image, unless the previous result still holds. The caller must not
+// modify the result.
+func (b *Broker) countPartitions(image *metadata.Image) *partitionCounts {
+	c := &partitionCounts{
+		image: image, cfg: b.Config(), presence: map[int32]condition.Presence{}, nodes: map[int32]*ClusterNode{},
+	}
+	for id, r := range image.Brokers {
+		c.presence[id], c.nodes[id] = b.presence(image)(id), &ClusterNode{Fenced: r.Fenced}
+	}
+	last := b.lastCounts.Load()
+	if last != nil && last.image == image && last.cfg == c.cfg && maps.Equal(last.presence, c.presence) {
+		return last
+	}
+	for _, name := range slices.Sorted(maps.Keys(image.Topics)) { // sorted, because only the first ones are named
+		c.addTopic(image.Topics[name])
+	}
+	b.lastCounts.Store(c)
+	return c
+}
+
+func (c *partitionCounts) presenceOf(node int32) condition.Presence {
+	if presence, isRegistered := c.presence[node]; isRegistered {
+		return presence
+	}
+	return condition.Absent
+}
+
+// addTopic adds the partitions of a topic to the totals of the cluster and of its nodes.
+func (c *partitionCounts) addTopic(t *metadata.Topic) {
+	st, minISR := &c.cluster, int(c.cfg.Topic(t.Configs).MinInsyncReplicas)
 	st.Partitions += len(t.Partitions)
 	for index := range t.Partitions {
 		p := &t.Partitions[index]
 		state := condition.Partition{
 			Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR, Joining: len(p.Joining), MinISR: minISR,
 		}
-		health := state.Health(presence)
+		health := state.Health(c.presenceOf)
 		if health.Offline {
 			st.Offline.Add(t.Name, int32(index))
 		}
@@ -115,7 +151,7 @@ func (st *ClusterStatus) countPartitions(
 			st.UnderMinISR.Add(t.Name, int32(index))
 		}
 		for _, id := range p.Replicas {
-			n := nodes[id]
+			n := c.nodes[id]
 			if n == nil {
 				continue // the node has never registered
 			}

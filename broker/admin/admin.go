@@ -44,6 +44,7 @@ import (
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/connlimit"
+	"chronik.dev/chronik/internal/tick"
 )
 
 // Limits of the listener, which is sized for operators and monitoring.
@@ -125,6 +126,7 @@ type Server struct {
 	startupWait     atomic.Pointer[string]
 	history         history
 	topicBaselines  baselines
+	topicCounters   topicCounters // only the sampler uses it
 	clientBaselines baselines
 	groupHistory    GroupHistory
 	lastCensus      atomic.Pointer[census]            // of the last baselines; nil unless the node is large
@@ -189,8 +191,6 @@ func (s *Server) Attach(node Source) {
 // sampleLoop fills the history and the counter baselines until StopSampling.
 func (s *Server) sampleLoop() {
 	defer s.sampling.Done()
-	ticker := time.NewTicker(SampleInterval)
-	defer ticker.Stop()
 	var lastBaseline time.Time
 	for {
 		now := time.Now()
@@ -200,11 +200,11 @@ func (s *Server) sampleLoop() {
 		s.lastSnapshot.Store(&snap)
 		if now.Sub(lastBaseline) >= BaselineInterval {
 			lastBaseline = now
-			s.recordBaselines(now, n)
+			s.recordBaselines(now, n, &snap)
 			s.recordClientBaselines(now, n)
 		}
 		select {
-		case <-ticker.C:
+		case <-tick.After(SampleInterval):
 		case <-s.quit:
 			return
 		}
@@ -212,19 +212,16 @@ func (s *Server) sampleLoop() {
 }
 
 // recordBaselines saves the current counters of topics and groups, from which rates are computed later.
-func (s *Server) recordBaselines(now time.Time, src Source) {
+func (s *Server) recordBaselines(now time.Time, src Source, snap *Snapshot) {
 	c := s.newCensus(src)
-	counts := map[string][4]uint64{}
-	for _, t := range c.topics[""]() {
-		counts[t.Name] = t.Traffic.counters()
-	}
-	s.topicBaselines.record(now, counts)
+	s.topicCounters.update(c, snap)
+	s.topicBaselines.record(now, s.topicCounters.byName)
 	groups, err := c.groups()
 	s.noteGroupProgress(c.groupRows())
 	if err == nil {
 		s.groupHistory.Record(now, groups)
 	}
-	if err != nil || !c.isLarge() {
+	if err != nil || s.topicCounters.replicas+countOffsets(groups) < LargeSize {
 		c = nil
 	}
 	s.lastCensus.Store(c)

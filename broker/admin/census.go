@@ -13,21 +13,27 @@ const LargeSize = 2000
 // census holds the partitions and groups of a node at one moment. Each part is measured when it is first needed.
 // Requests may share a census, so they must not modify its results.
 type census struct {
-	at         time.Time
-	partitions map[string]func() []Partition // by scope
-	topics     map[string]func() []Topic     // by scope
-	groups     func() ([]Group, error)
-	groupRows  func() []GroupRow
+	at           time.Time
+	partitionsAt func() time.Time              // when the partitions were measured
+	partitions   map[string]func() []Partition // by scope
+	topics       map[string]func() []Topic     // by scope
+	groups       func() ([]Group, error)
+	groupRows    func() []GroupRow
 }
 
 func (s *Server) newCensus(src Source) *census {
-	local := sync.OnceValue(src.Partitions)
+	partitionsAt := sync.OnceValue(time.Now)
+	local := sync.OnceValue(func() []Partition {
+		partitionsAt()
+		return src.Partitions()
+	})
 	share := sync.OnceValue(func() []Partition { return clusterShare(src, local()) })
 	c := &census{
-		at:         time.Now(),
-		partitions: map[string]func() []Partition{"": local, ClusterScope: share},
-		topics:     map[string]func() []Topic{},
-		groups:     sync.OnceValues(src.Groups),
+		at:           time.Now(),
+		partitionsAt: partitionsAt,
+		partitions:   map[string]func() []Partition{"": local, ClusterScope: share},
+		topics:       map[string]func() []Topic{},
+		groups:       sync.OnceValues(src.Groups),
 	}
 	for scope, partitions := range c.partitions {
 		c.topics[scope] = sync.OnceValue(func() []Topic { return TopicsOf(partitions()) })
@@ -39,13 +45,39 @@ func (s *Server) newCensus(src Source) *census {
 	return c
 }
 
-func (c *census) isLarge() bool {
-	size := len(c.partitions[""]())
-	groups, _ := c.groups() // there are none after an error
+func countOffsets(groups []Group) (n int) {
 	for i := range groups {
-		size += len(groups[i].Partitions)
+		n += len(groups[i].Partitions)
 	}
-	return size >= LargeSize
+	return n
+}
+
+// topicCounters holds the traffic of each topic.
+type topicCounters struct {
+	byName   map[string][4]uint64
+	replicas int
+
+	// These describe the node before the last measurement.
+	traffic Traffic
+	applied uint64
+	// isSettled means that the measurement before it saw the same. One does not suffice, because the node opens new
+	// replicas only after it has applied their creation.
+	isSettled bool
+}
+
+// update measures the partitions, unless the node has had neither traffic nor new metadata.
+func (t *topicCounters) update(c *census, snap *Snapshot) {
+	isUnchanged := t.traffic == snap.Traffic && t.applied == snap.Raft.Applied
+	if isUnchanged && t.isSettled {
+		return
+	}
+	*t = topicCounters{
+		byName: map[string][4]uint64{}, replicas: len(c.partitions[""]()),
+		traffic: snap.Traffic, applied: snap.Raft.Applied, isSettled: isUnchanged,
+	}
+	for _, topic := range c.topics[""]() {
+		t.byName[topic.Name] = topic.Traffic.counters()
+	}
 }
 
 // censusFor returns the census for a request. With sampled=true, a large node reuses the one that it takes in every

@@ -12,9 +12,13 @@ import (
 type countingSource struct {
 	Source
 	offsets, measured int
+	partitionScans    int
 }
 
-func (c *countingSource) Partitions() []Partition { return nil }
+func (c *countingSource) Partitions() []Partition {
+	c.partitionScans++
+	return nil
+}
 
 func (c *countingSource) Groups() ([]Group, error) {
 	c.measured++
@@ -30,7 +34,7 @@ func TestSampledRequests(t *testing.T) {
 	}{{LargeSize, "true", 1}, {LargeSize, "", 2}, {LargeSize - 1, "true", 2}} {
 		s := New(Options{})
 		src := &countingSource{offsets: c.offsets}
-		s.recordBaselines(time.Now(), src)
+		s.recordBaselines(time.Now(), src, &Snapshot{})
 		if _, err := s.groupPage(src, url.Values{"sampled": {c.sampled}}); err != nil || src.measured != c.want {
 			t.Errorf("%+v: measured %d times, %v", c, src.measured, err)
 		}
@@ -42,6 +46,21 @@ func TestStallIsAProblemAfterAnInterval(t *testing.T) {
 		stall := &lag.Stall{Topic: "t", Partition: 1, Seconds: seconds}
 		if got := GroupProgress([]GroupRow{{Cause: &lag.Cause{Stall: stall}}})[0].Stuck; got != want {
 			t.Errorf("after %v s: %q", seconds, got)
+		}
+	}
+}
+
+func TestIdleNodeDoesNotMeasurePartitions(t *testing.T) {
+	s, src := New(Options{}), &countingSource{}
+	for _, snap := range []Snapshot{
+		{Raft: Raft{Applied: 1}}, {Raft: Raft{Applied: 2}}, {Raft: Raft{Applied: 2}, Traffic: Traffic{FetchedBytes: 1}},
+	} {
+		src.partitionScans = 0
+		for range 5 {
+			s.recordBaselines(time.Now(), src, &snap)
+		}
+		if src.partitionScans != 2 {
+			t.Errorf("index %d, %+v: %d scans in five intervals", snap.Raft.Applied, snap.Traffic, src.partitionScans)
 		}
 	}
 }

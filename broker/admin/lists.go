@@ -182,7 +182,7 @@ func (s *Server) topicPage(src Source, q url.Values) (any, error) {
 	all := slices.Clone(c.topics[scope]())
 	for i := range all {
 		t := &all[i]
-		if r, ok := s.topicBaselines.rate(c.at, t.Name, t.Traffic.counters()); ok {
+		if r, ok := s.topicBaselines.rate(c.partitionsAt(), t.Name, t.Traffic.counters()); ok {
 			t.Rates = &Rates{r[0], r[1], r[2], r[3]}
 		} else if scope == ClusterScope && t.Traffic == (Traffic{}) {
 			t.Rates = &Rates{} // a topic without a replica on this node has no baseline

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -92,8 +93,6 @@ func (t OldestTxn) producer() (oldest partition.ProducerInfo, open bool) {
 
 // Run examines the logs until the node closes.
 func (m *Monitor) Run() {
-	ticker := time.NewTicker(monitorInterval)
-	defer ticker.Stop()
 	lastRetentionScan := time.Now()
 	for {
 		select {
@@ -102,7 +101,7 @@ func (m *Monitor) Run() {
 		case done := <-m.refreshes:
 			m.scanTransactions(true)
 			close(done)
-		case now := <-ticker.C:
+		case now := <-tick.After(monitorInterval):
 			m.scanTransactions(false)
 			if now.Sub(lastRetentionScan).Milliseconds() >= int64(m.meta.Config().RetentionCheckIntervalMs()) {
 				lastRetentionScan = now

@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -96,13 +97,11 @@ func (tr *Trash) LocalSize() (bytes int64) {
 
 // Run calls Round until the node closes.
 func (tr *Trash) Run() {
-	ticker := time.NewTicker(trashCheckInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-tr.life.Quit():
 			return
-		case <-ticker.C:
+		case <-tick.After(trashCheckInterval):
 		case <-tr.space.BecameLow():
 		}
 		if !tr.life.IsServing() {

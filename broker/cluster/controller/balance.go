@@ -22,6 +22,7 @@ const (
 type balancer struct {
 	lastRun       time.Time
 	eligibleSince map[electionTarget]time.Time
+	balanced      *metadata.Image // an image that allows no election, whichever disks are full
 }
 
 // electionTarget identifies a possible preferred leader election. It includes the broker epoch and the leader epoch, so
@@ -37,6 +38,10 @@ type electionTarget struct {
 // dueElections returns at most maxBalanceBatch elections, for partitions whose preferred leader has been in sync and
 // has had disk space for preferredLeaderDelay.
 func (b *balancer) dueElections(image *metadata.Image, full func(int32) bool, now time.Time) []*metapb.Election {
+	if image == b.balanced {
+		return nil
+	}
+	b.balanced = image
 	// The map is rebuilt on every run, so a replica that stops being eligible starts its wait again.
 	since := map[electionTarget]time.Time{}
 	var ready []electionTarget
@@ -45,8 +50,12 @@ func (b *balancer) dueElections(image *metadata.Image, full func(int32) bool, no
 			p := &t.Partitions[i]
 			preferred := p.Replicas[0]
 			// Partitions without a leader and partitions that are being reassigned are left alone.
-			if p.Leader < 0 || p.Leader == preferred || len(p.Target) > 0 || full(preferred) ||
+			if p.Leader < 0 || p.Leader == preferred || len(p.Target) > 0 ||
 				image.CheckLeader(p, preferred, false) != nil {
+				continue
+			}
+			b.balanced = nil
+			if full(preferred) {
 				continue
 			}
 			at := electionTarget{t.ID, i, preferred, image.Brokers[preferred].Epoch, p.LeaderEpoch}

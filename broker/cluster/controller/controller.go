@@ -27,6 +27,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -216,7 +217,7 @@ func (c *Controller) runCheck() {
 			after = fastCheckInterval
 		}
 	}
-	c.scheduleCheckLocked(after)
+	c.scheduleCheckLocked(tick.Until(after))
 }
 
 // findExpired returns the nodes to fence, with their broker epochs, and whether this node is the active controller.

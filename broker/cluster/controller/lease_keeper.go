@@ -9,6 +9,7 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -106,7 +107,7 @@ func (k *LeaseKeeper) startTimerLocked(after time.Duration) {
 	k.timer = time.AfterFunc(after, func() {
 		defer k.running.Done()
 		// Schedule the next heartbeat first, so that one that hangs does not delay it.
-		k.scheduleHeartbeat(heartbeatInterval)
+		k.scheduleHeartbeat(tick.Until(heartbeatInterval))
 		k.sendHeartbeat()
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -96,13 +97,13 @@ func (h *Heartbeater) Run() {
 	if !h.IsClustered() {
 		return
 	}
-	ticker := time.NewTicker(heartbeatInterval)
-	defer ticker.Stop()
-	for {
+	for due := tick.After(heartbeatInterval); ; {
 		select {
 		case <-h.life.Quit():
 			return
-		case <-ticker.C:
+		case <-due:
+			// A round that waits for a silent node must not make the other nodes miss the next one.
+			due = tick.After(heartbeatInterval)
 			h.space.Check()
 			h.membership.resignIfDiskUnusable(h.life.Draining())
 			h.SendHeartbeats()

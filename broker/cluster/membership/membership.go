@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -69,7 +70,7 @@ func (m *Manager) Run() {
 	applied, appliedAt := uint64(0), time.Now()
 	for m.life.Sleep(membershipInterval) {
 		if time.Since(appliedAt) > settleTime {
-			ctx, cancel := context.WithTimeout(m.life.Draining(), settledInterval)
+			ctx, cancel := context.WithTimeout(m.life.Draining(), tick.Until(settledInterval))
 			_ = m.meta.AwaitApplied(ctx, applied+1) // a check follows the timeout too
 			cancel()
 		}

@@ -20,6 +20,7 @@ import (
 	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -103,7 +104,7 @@ func (r *Resyncer) Run() {
 	histories := map[ident.TopicPartition]*resyncHistory{}
 	catchingUp := map[ident.TopicPartition]resyncedReplica{}
 	scan := r.logs.NewScan()
-	for r.life.Sleep(resyncInterval) {
+	for r.life.Sleep(tick.Until(resyncInterval)) {
 		// A round may register the node again. That must not happen before it is ready, during a controlled shutdown,
 		// or while it is fenced.
 		if self := r.meta.Image().Brokers[r.NodeID]; !r.life.IsServing() || self == nil || self.Fenced {

@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/tick"
 )
 
 // watermarkInterval is how often the high watermarks are written, if any has changed.
@@ -39,7 +40,7 @@ func (f *WatermarkFile) Run() {
 	scan := f.logs.NewScan()
 	watermarks := map[*partition.Log]datadir.Watermark{}
 	isStale := false
-	for f.life.Sleep(watermarkInterval) {
+	for f.life.Sleep(tick.Until(watermarkInterval)) {
 		if !f.life.IsReady() {
 			continue // the logs have not adopted the values in the file yet
 		}
