@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"chronik.dev/chronik/bench/internal/rig"
@@ -183,16 +184,25 @@ func (b *benchmark) restore() (mbPerSec float64, took time.Duration, err error) 
 
 // createManyPartitions creates the topic, which can take longer than the load generator waits.
 func (b *benchmark) createManyPartitions(c *node.Cluster) error {
-	_, err := b.Output(b.Chronik, "topic", "create", "many", "--partitions", fmt.Sprint(b.partitions), "--bootstrap",
-		c.Seeds[0], "--timeout", startTimeout.String())
-	return errors.Join(err, c.WaitHealthy(context.Background()))
+	const maxPerRequest = 10_000
+	verb, flag := "create", "--partitions"
+	for count := 0; count < b.partitions; verb, flag = "add-partitions", "--to" {
+		count = min(count+maxPerRequest, b.partitions)
+		_, err := b.Output(b.Chronik, "topic", verb, "many", flag, fmt.Sprint(count), "--bootstrap",
+			c.Seeds[0], "--timeout", startTimeout.String())
+		if err != nil {
+			return err
+		}
+	}
+	return c.WaitHealthy(context.Background())
 }
 
 func (b *benchmark) measureManyPartitions() error {
 	var resident [2]float64
 	for i := range resident {
 		err := b.withCluster(i == 1, nil, func(c *node.Cluster) error {
-			defer sampleMemory(c, &resident[i])()
+			stopSampling := sync.OnceFunc(sampleMemory(c, &resident[i]))
+			defer stopSampling()
 			workload := fmt.Sprint(manyPartitions, b.partitions)
 			if err := b.createManyPartitions(c); err != nil {
 				return err
@@ -207,6 +217,7 @@ func (b *benchmark) measureManyPartitions() error {
 			}
 			w := b.watch(c)
 			_, err := b.produce(c, "many", 3*b.secs, workload)
+			stopSampling() // the cluster without an archive ends here
 			if err = errors.Join(err, w.stop()); err != nil {
 				return err
 			}

@@ -195,7 +195,7 @@ func (m *benchmark) idle(context.Context) error {
 		}
 		shares = append(shares, (after.CPU()-before.CPU())/window.Seconds()/3*100)
 	}
-	printRow("idle nodes", "%.1f %% of a core each %s", rig.Median(shares), rig.Spread(shares))
+	printRow("idle nodes", "%.2f %% of a core each %s", rig.Median(shares), rig.Spread(shares))
 	return nil
 }
 

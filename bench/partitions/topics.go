@@ -45,6 +45,7 @@ func (m *benchmark) manyTopics(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		time.Sleep(time.Second) // the nodes create the remaining files
 		ones, ratios = append(ones, rig.Median(times)), append(ratios, took/rig.Median(times))
 	}
 	printRow("100 topics in one request", "%.1fx %s of one topic, which takes %.1f ms", rig.Median(ratios),
