@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"chronik.dev/chronik/broker/storage/partition"
@@ -80,4 +81,19 @@ func TestNewTopicLeavesOtherReplicasIdle(t *testing.T) {
 		m.produce(name)
 		return len(active) == 1 && active[0].TopicID == n.Image().Topics[name].ID
 	})
+}
+
+// Checkpoints, the shutdown and the startup add files to each partition, so the creation must leave space for them.
+func TestPartitionsDoNotFillTheDisk(t *testing.T) {
+	t.Parallel()
+	mem := vfs.NewMem(1)
+	mem.SetLimit(4 << 20)
+	b := startBroker(t, mem, mem, "chronik.disk.reserve.bytes=524288", noTrash)
+	kept := b.mustCreate(t, "kept")
+	err := b.createTopic(t.Context(), TopicSpec{Name: "t", Partitions: 1000, ReplicationFactor: 1})
+	if err == nil || !strings.Contains(err.Error(), "no space for more partitions") {
+		t.Fatalf("the creation returned %v", err)
+	}
+	b.mustDelete(t, "t")
+	b.mustProduce(t, kept, 1)
 }

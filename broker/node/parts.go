@@ -18,7 +18,7 @@ func NewParts(env *Env) *Parts {
 	p.Rounds = newReconcileRounds(p.Life)
 	p.Meta = newMetaClient(env, p.Life, p.Rounds)
 	p.Storage = &Storage{Env: env, life: p.Life, meta: p.Meta, rounds: p.Rounds, incidents: p.Incidents}
-	p.Space = newDiskSpace(env, p.Storage.unflushedBytes)
+	p.Space = newDiskSpace(env, p.Storage.pendingBytes)
 	p.Storage.space = p.Space
 	return p
 }

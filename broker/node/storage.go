@@ -8,12 +8,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/wal/writer"
 	"chronik.dev/chronik/internal/tick"
-	"chronik.dev/chronik/internal/vfs"
 )
 
 const (
@@ -67,24 +65,6 @@ func (s *Storage) CheckpointCount() uint64 { return s.checkpointCount.Load() }
 
 // ResetGrowth makes the current size of the WAL the one from which the next checkpoint becomes due.
 func (s *Storage) ResetGrowth() { s.liveAtCheckpoint.Store(s.wal.LiveBytes()) }
-
-// unflushedBytes returns the disk space that the records in tail memory and the deferred files will need. It is 0
-// before the logs are opened.
-func (s *Storage) unflushedBytes() int64 {
-	if s.env == nil || s.env.Pool == nil {
-		return 0
-	}
-	return s.env.Pool.Used() + int64(s.env.Pool.DeferredLogs())*newLogInodes*logstate.BlockSize
-}
-
-// newLogInodes is the number of inodes that a partition with one segment can have.
-const newLogInodes = 8
-
-// CanDeferFiles reports whether the disk has ample space and inodes for another partition.CreateDeferred. A partition
-// whose files cannot be created would keep the WAL from being recycled.
-func (s *Storage) CanDeferFiles() bool {
-	return !s.space.IsLow() && vfs.FreeInodes(s.env.Dir) > uint64(s.env.Pool.DeferredLogs()+1)*2*newLogInodes
-}
 
 // WaitForWALSpace waits while the WAL is at its size limit, until a checkpoint frees space. A draining node does not
 // wait.

@@ -220,10 +220,14 @@ const maxDirectCreations = 8
 // createLog creates a replica. The first ones of a burst get their files at once, so that a request learns of a disk
 // that rejects them. The others do not wait for the file system, which would take most of the time.
 func (r *Reconciler) createLog(id logstate.Identity, cfg logstate.Config) (*partition.Log, error) {
+	isAmple, err := r.storage.CheckRoomForLog()
+	if err != nil {
+		return nil, err
+	}
 	if time.Since(r.burstBegan) > time.Second {
 		r.burstBegan, r.directCreations = time.Now(), 0
 	}
-	if r.directCreations >= maxDirectCreations && r.storage.CanDeferFiles() {
+	if r.directCreations >= maxDirectCreations && isAmple {
 		return partition.CreateDeferred(r.storage.LogEnv(), id, cfg)
 	}
 	l, err := partition.Create(r.storage.LogEnv(), id, cfg)

@@ -129,11 +129,11 @@ func (p *Pool) deferFiles(l *Log) {
 	p.deferred = append(p.deferred, l)
 }
 
-// DeferredLogs returns the number of logs from CreateDeferred that the flusher has yet to visit.
-func (p *Pool) DeferredLogs() int {
+// CountLogs returns the number of logs, and of those from CreateDeferred that the flusher has yet to visit.
+func (p *Pool) CountLogs() (all, deferred int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.deferred)
+	return len(p.logs), len(p.deferred)
 }
 
 // createNextFiles creates the files of only one deferred log, so that a flush for memory can come before the next.

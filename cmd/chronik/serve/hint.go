@@ -16,8 +16,7 @@ var hints = []struct {
 }{
 	{
 		syscall.EMFILE,
-		"raise the open file limit (ulimit -n, or LimitNOFILE= in the systemd unit) and restart the " +
-			"node; no acknowledged record is lost",
+		"raise the open file limit (ulimit -n, or LimitNOFILE= in the systemd unit) and restart the node; no acknowledged record is lost",
 	},
 	{
 		syscall.ENFILE,
@@ -26,7 +25,8 @@ var hints = []struct {
 	},
 	{
 		syscall.ENOSPC,
-		"free up space on the disk of %s, at most the size of its wal/ directory, and restart the " +
+		"free up space on the disk of %s, at most the size of its wal/ directory and 36 KiB for each partition, " +
+			"check that it has free inodes, and restart the " +
 			"node; no acknowledged record is lost",
 	},
 	{
