@@ -265,7 +265,7 @@ var causes = []cause{
 	},
 	{
 		code:    "undecided",
-		matches: func(f *finding.Finding) bool { return f.Verdict == finding.Ambiguous },
+		matches: func(f *finding.Finding) bool { return f.Verdict == finding.Ambiguous && !isKafkaIndex(f.File) },
 		diagnosis: "The end of the WAL is damaged (%s). This is either an interrupted write or corruption of records " +
 			"that may have been acknowledged. At startup the node keeps what is intact, saves a copy of the damaged " +
 			"bytes and continues to serve.",
@@ -274,6 +274,9 @@ var causes = []cause{
 	{
 		code: "derived-damaged",
 		matches: func(f *finding.Finding) bool {
+			if f.Verdict == finding.Ambiguous {
+				return isKafkaIndex(f.File)
+			}
 			return isCorrupt(f) && (inDir(f, datadir.TopicsDir) || isKafkaIndex(f.File))
 		},
 		diagnosis: "Files that are derived from the batches are damaged (%s). No record is lost, and the files can " +
