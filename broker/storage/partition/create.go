@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/logdir"
@@ -35,6 +36,7 @@ func CreateDeferred(env *Env, id logstate.Identity, cfg logstate.Config) (*Log, 
 	if err != nil {
 		return nil, err
 	}
+	env.Pool.reserveName(l)
 	l.submitOpened()
 	env.Pool.deferFiles(l)
 	return l, nil
@@ -43,6 +45,12 @@ func CreateDeferred(env *Env, id logstate.Identity, cfg logstate.Config) (*Log, 
 // newEmptyLog returns a log without files, after checking that the name of its directory is free.
 func newEmptyLog(env *Env, id logstate.Identity, cfg logstate.Config) (*Log, error) {
 	st := logstate.EmptyState(id, cfg)
+	// A partition without files may have this name, if its drop or its rename has failed.
+	if other := env.Pool.holderOf(st.Dir); other != nil {
+		if err := other.createDeferredFiles(); err != nil || env.Pool.holderOf(st.Dir) != nil {
+			return nil, errors.Join(fmt.Errorf("create partition %s: an earlier one still has its name", st.Dir), err)
+		}
+	}
 	path := filepath.Join(env.Dir, st.Dir)
 	if exists, err := vfs.Exists(env.FS, path); err != nil {
 		return nil, fmt.Errorf("create partition %s: %w", st.Dir, err)
@@ -98,6 +106,7 @@ func (l *Log) createFiles() (err error) {
 	}
 	l.sums.Add(segment.MetaFile, 0, 0, segment.EncodeMetadata(l.id.ID))
 	l.lacksFiles = false
+	l.env.Pool.releaseName(l)
 	return nil
 }
 
@@ -117,15 +126,14 @@ func (l *Log) createDeferredFiles() error {
 	return l.flush(noLimit)
 }
 
-// deferredFilesDelay lets the request that creates many partitions finish before their files compete with it.
+// deferredFilesDelay lets the requests that create many partitions finish before their files compete with them.
 const deferredFilesDelay = 250 * time.Millisecond
 
 func (p *Pool) deferFiles(l *Log) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.deferred) == 0 {
-		p.filesDue.Reset(deferredFilesDelay)
-	}
+	p.lastDeferred = time.Now()
+	p.filesDue.Reset(deferredFilesDelay)
 	p.deferred = append(p.deferred, l)
 }
 
@@ -145,8 +153,20 @@ func (p *Pool) createNextFiles() {
 	}
 	l := p.deferred[0]
 	p.deferred[0], p.deferred = nil, p.deferred[1:]
-	p.filesDue.Reset(0)
+	p.filesDue.Reset(deferredFilesDelay - time.Since(p.lastDeferred))
 	p.mu.Unlock()
 	// After ErrNoSpace, each checkpoint tries again and logs the error. Any other error has taken the log offline.
 	_ = l.createDeferredFiles()
+}
+
+// reserveName stands in for the directory of a log until that exists. It ignores case, as some file systems do.
+func (p *Pool) reserveName(l *Log) { p.reservedNames.Store(strings.ToLower(l.Name()), l) }
+
+func (p *Pool) releaseName(l *Log) { p.reservedNames.CompareAndDelete(strings.ToLower(l.Name()), l) }
+
+// holderOf returns the log that has reserved a name, or nil.
+func (p *Pool) holderOf(name string) *Log {
+	value, _ := p.reservedNames.Load(strings.ToLower(name))
+	l, _ := value.(*Log)
+	return l
 }

@@ -74,3 +74,18 @@ func TestCheckpointWaitsForDeferredFiles(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise the drop of the first partition would remove the directory of the second.
+func TestLogWithoutFilesKeepsItsName(t *testing.T) {
+	r := newRig(t)
+	l, successor := r.createWithoutFiles(), rigID
+	successor.ID[0]++
+	l.TakeOffline(syscall.EIO)
+	if _, err := Create(r.env, successor, l.Config()); err == nil {
+		t.Fatal("two partitions have one directory")
+	}
+	_, dropErr := l.Drop(9)
+	if _, err := Create(r.env, successor, l.Config()); err != nil || dropErr != nil {
+		t.Error(err, dropErr)
+	}
+}

@@ -21,7 +21,7 @@
 //
 // # API
 //
-// Create creates a partition, and Open opens one that package rebuild has replayed. Log is the open partition. Pool
+// Create and CreateDeferred create a Log, and Open opens one that package rebuild has replayed. Pool
 // limits the memory of all tails of a node and runs the flusher. Checkpointer makes checkpoints of all logs. Package
 // logstate defines the values that describe a log, and package logdir handles the files in its directory.
 //

@@ -13,7 +13,7 @@ import (
 const DefaultTailLimit = 64 << 20
 
 const (
-	minChunk = 4 << 10
+	minChunk = 512       // small, so that a record in each of many partitions does not fill the pool
 	maxChunk = 256 << 10 // a larger batch gets a chunk of its own size
 )
 
@@ -29,7 +29,7 @@ const (
 // block other appends.
 type Pool struct {
 	limit        int64
-	free         [8]sync.Pool // chunk buffers by size class: 4 KiB << n
+	free         [11]sync.Pool // chunk buffers by size class: minChunk << n
 	wakeup       chan struct{}
 	filesDue     *time.Timer // see createNextFiles
 	stop         chan struct{}
@@ -38,6 +38,8 @@ type Pool struct {
 	needsFlush   atomic.Bool  // used exceeds half of the limit, or a chunk is oversized
 	retry        *time.Timer  // see flushRetryDelay
 	oversizedMu  sync.Mutex   // held by the next oversized append
+
+	reservedNames sync.Map // see reserveName
 
 	// mu guards the fields below. It may be taken while a Log's mu is held.
 	mu             sync.Mutex
@@ -48,6 +50,7 @@ type Pool struct {
 	closed         bool
 	logs           map[*Log]struct{}
 	deferred       []*Log // see CreateDeferred
+	lastDeferred   time.Time
 }
 
 // NewPool starts a pool of limit bytes (0 = DefaultTailLimit). Close stops it.
@@ -94,6 +97,7 @@ func (p *Pool) addLog(l *Log) {
 }
 
 func (p *Pool) removeLog(l *Log) {
+	p.releaseName(l)
 	p.mu.Lock()
 	delete(p.logs, l)
 	p.mu.Unlock()

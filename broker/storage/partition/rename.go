@@ -158,6 +158,7 @@ func (l *Log) rename(topic string) error {
 	for _, s := range segs {
 		s.SetDir(to)
 	}
+	l.env.Pool.releaseName(l) // an offline log may never have had files
 	l.sums.SetDir(to)
 	l.checkpointed.Topic, l.checkpointed.Dir = topic, name
 	l.mu.Lock()
