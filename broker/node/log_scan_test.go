@@ -63,4 +63,7 @@ func TestLogScanSkipsIdleLogs(t *testing.T) {
 	check(frequent, "t-1 t-2", true)
 	logs[0].BeginEpoch(3)
 	check(frequent, "", false)
+	table.AddOpen(ReplicaID(logs[0]), logs[0])
+	check(frequent, "t-0", false)
+	check(frequent, "", false)
 }

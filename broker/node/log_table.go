@@ -19,7 +19,8 @@ type LogTable struct {
 	mu      sync.RWMutex
 	open    map[ident.TopicPartition]*partition.Log
 	offline map[ident.TopicPartition]LogEntry // has no key of open
-	version uint64                            // counts the changes of open
+	version uint64                            // counts the removals from open
+	added   []*partition.Log                  // the additions to open since the last removal
 	sorted  []*partition.Log                  // the cached result of OpenLogs; nil after a change of the open logs
 	// damaged holds the logs in which a read has found corruption, until the resyncer stops them. It is keyed by log
 	// and not by replica, because a slow read can report on a log that has been dropped or replaced since.
@@ -194,14 +195,17 @@ func (t *LogTable) Activity() *partition.Activity { return &t.activity }
 
 func (t *LogTable) addOpenLocked(id ident.TopicPartition, l *partition.Log) {
 	delete(t.offline, id)
+	if t.open[id] != nil {
+		t.removeOpenLocked(id)
+	}
 	t.open[id] = l
 	t.sorted = nil
-	t.version++
+	t.added = append(t.added, l)
 }
 
 func (t *LogTable) removeOpenLocked(id ident.TopicPartition) {
 	delete(t.open, id)
-	t.sorted = nil
+	t.sorted, t.added = nil, nil
 	t.version++
 }
 

@@ -31,7 +31,7 @@ func (n *Node) canChangeMembership() bool {
 	return len(n.proposed) == 0 && n.applied == max(last, n.lastAppended) && len(n.conf.GetVotersOutgoing()) == 0
 }
 
-// submitToRaft proposes a command or a membership change.
+// submitToRaft proposes commands, or one membership change.
 func (n *Node) submitToRaft(batch []*proposal) error {
 	if change := batch[0].change; change != nil {
 		return n.rawNode.ProposeConfChange(change)

@@ -55,7 +55,7 @@ type Manager struct {
 	stop      context.CancelFunc
 	tasks     sync.WaitGroup
 
-	applying     sync.Mutex              // serializes Apply; taken before mu
+	applying     sync.Mutex              // serializes Apply and ApplyPart; taken before mu
 	firstEpoch   int64                   // the first broker epoch of this process; guarded by applying
 	unreplicated map[*partition.Log]bool // logs that were the only replica at the last Apply; guarded by applying
 	compareDue   chan struct{}
