@@ -39,7 +39,7 @@ func (st *Status) advise(meta *kadm.Metadata) {
 	}
 	isForming := condition.Has(st.Conditions, condition.ClusterForming)
 	if len(st.Nodes) == 2 && len(missing) == 0 && !st.isKafka && !isForming {
-		st.addStep("add a third node: a cluster of two loses its quorum when either node fails")
+		st.addStep("add a third node: a cluster of two loses its quorum when its only voter fails")
 	}
 }
 
