@@ -185,12 +185,25 @@ func (d *Draft) walIsOlder() bool {
 
 // reindexAdopted rebuilds the indexes and sums of the partitions whose state was rebuilt.
 func (d *Draft) reindexAdopted(report *recovery.Report) error {
+	rebuilt := map[string]bool{}
 	for i := range report.Partitions {
-		p := &report.Partitions[i]
-		if p.Status != recovery.Adopted && p.Status != recovery.LossAccepted {
+		if p := &report.Partitions[i]; p.Status == recovery.Adopted || p.Status == recovery.LossAccepted {
+			rebuilt[logstate.DirName(p.Topic, p.Partition)] = true
+		}
+	}
+	if len(rebuilt) == 0 {
+		return nil
+	}
+	ck, _, err := logstate.LoadCheckpoint(d.FS, d.Path(), d.DirID)
+	if err != nil {
+		return err
+	}
+	for i := range ck.Partitions {
+		st := &ck.Partitions[i]
+		if !rebuilt[logstate.DirName(st.Topic, st.Partition)] {
 			continue
 		}
-		if err := Reindex(d, p.Topic, p.Partition); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := d.reindexPartition(st); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -41,13 +41,20 @@ func Reindex(d *Draft, topic string, number int32) error {
 			continue
 		}
 		found = true
-		r := &reindexer{d: d, st: st, dir: d.Path(datadir.TopicsDir, st.Dir)}
-		if err := r.run(); err != nil {
-			return fmt.Errorf("reindex %s: %w", st.Dir, err)
+		if err := d.reindexPartition(st); err != nil {
+			return err
 		}
 	}
 	if topic != "" && !found {
 		return fmt.Errorf("%w: the checkpoint lists no partition %s-%d", fs.ErrNotExist, topic, number)
+	}
+	return nil
+}
+
+func (d *Draft) reindexPartition(st *logstate.State) error {
+	r := &reindexer{d: d, st: st, dir: d.Path(datadir.TopicsDir, st.Dir)}
+	if err := r.run(); err != nil {
+		return fmt.Errorf("reindex %s: %w", st.Dir, err)
 	}
 	return nil
 }
