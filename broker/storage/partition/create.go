@@ -116,14 +116,14 @@ func (l *Log) openedFramesLocked(frames []wal.Frame) []wal.Frame {
 		l.newFrameLocked(wal.Rolled, 0, 0, indexConfigOf(l.segments.all[0]).Marshal()))
 }
 
-// createDeferredFiles flushes a log if it has no files yet.
+// createDeferredFiles creates the files of a log that has none. Its records stay in the tail.
 func (l *Log) createDeferredFiles() error {
 	l.ioMu.Lock()
 	defer l.ioMu.Unlock()
 	if !l.lacksFiles {
 		return nil
 	}
-	return l.flush(noLimit)
+	return l.flush(flushLimit{})
 }
 
 // deferredFilesDelay lets the requests that create many partitions finish before their files compete with them.
