@@ -334,3 +334,29 @@ func TestArchiveWithADamagedManifest(t *testing.T) {
 		})
 	}
 }
+
+// The writer starts some time after its node becomes the active controller. A request must not fail in between.
+func TestArchiveRequestsAfterAnElection(t *testing.T) {
+	timing := fastArchive
+	timing.Point = 5 * time.Second
+	m := newArchivingCluster(t, store.NewMemory(), timing)
+	for _, isForwarded := range []bool{false, true} {
+		var from *testNode
+		m.await("an active controller", func() bool {
+			from = m.nodes[m.nodes[1].Controller()]
+			return from != nil
+		})
+		to := m.nodes[from.env.NodeID%3+1]
+		m.await("a new active controller", func() bool {
+			_ = from.TransferLeadership(t.Context(), to.env.NodeID) // repeated until it has worked
+			return !slices.ContainsFunc(m.brokers(), func(b *Broker) bool { return b.Controller() != to.env.NodeID })
+		})
+		asked := to
+		if isForwarded {
+			asked = from
+		}
+		if err := asked.archiver.Check(t.Context()); err != nil {
+			t.Errorf("forwarded: %v: %v", isForwarded, err)
+		}
+	}
+}

@@ -175,13 +175,32 @@ func (a *Archiver) serve(ctx context.Context, request *archiverpb.Request) (r *a
 	case *archiverpb.Request_Upload:
 		r.Uploaded, err = a.uploader.upload(ctx, body.Upload)
 	case *archiverpb.Request_Flush, *archiverpb.Request_TakeOver, *archiverpb.Request_Check:
-		w := a.writer.Load()
-		if w == nil {
-			return nil, errNotWriter
+		w, err := a.awaitWriter(ctx)
+		if err != nil {
+			return nil, err
 		}
 		return w.submit(ctx, request)
 	}
 	return r, err
+}
+
+// awaitWriter returns the writer. Run starts it some time after an election, a restore or the finalization of the
+// feature, and an operator's request can arrive sooner.
+func (a *Archiver) awaitWriter(ctx context.Context) (*writer, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timing.Flush)
+	defer cancel()
+	for {
+		switch w, image := a.writer.Load(), a.Image(); {
+		case w != nil:
+			return w, nil
+		case !isEnabled(image):
+			return nil, errors.New(notFinalized)
+		case image.Restore != nil:
+			return nil, errors.New("the cluster is being restored, and writes its archive only afterwards")
+		case a.Controller() != a.NodeID || !sleep(ctx, a.Timing.Point/100):
+			return nil, errNotWriter
+		}
+	}
 }
 
 // call sends a request to a node, which may be this one.
