@@ -12,7 +12,6 @@
 package metadata
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -194,66 +193,6 @@ func NewWithMaxFormat(maxFormat uint32) *State {
 // Image returns the metadata as of the last applied entry. It never returns nil.
 func (s *State) Image() *Image { return s.image.Load() }
 
-// Apply applies the entry at a Raft index, which must be higher than all earlier ones. Empty data, as in Raft's own
-// entries, only advances the index. If the result's Err is ErrUnsupported, a newer release wrote the command: nothing
-// was applied and the node must stop.
-func (s *State) Apply(index uint64, data []byte) Result {
-	// Readers use the current image without a lock, so the command is applied to a copy that is published at the end.
-	next := *s.image.Load()
-	next.Index = index
-	if len(data) == 0 {
-		s.image.Store(&next)
-		return Result{Index: index}
-	}
-	var c metapb.Command
-	if err := metapb.Unmarshal(data, &c, metapb.MaxCommand, s.maxFormat); err != nil {
-		// A newer release would apply this command, so the index must not advance past it. A malformed command, in
-		// contrast, is rejected alike on every node.
-		if errors.Is(err, metapb.ErrFormat) {
-			return Result{Index: index, Err: unsupportedError("metadata command at index %d: %v", index, err)}
-		}
-		s.image.Store(&next)
-		return Result{Index: index, Err: newError(metapb.Verdict_INVALID_COMMAND, "metadata command: %v", err)}
-	}
-	if c.Body == nil {
-		s.image.Store(&next)
-		return Result{Index: index, Err: newError(metapb.Verdict_INVALID_COMMAND, "metadata command without a body")}
-	}
-	id, ok := id16(c.Proposer)
-	if !ok || c.Sequence == 0 {
-		s.image.Store(&next)
-		return Result{
-			Index: index,
-			Err:   newError(metapb.Verdict_INVALID_COMMAND, "metadata command without a proposer's id and sequence"),
-		}
-	}
-	// A proposer retries when it does not learn the outcome, so the same command may be in the log more than once.
-	if known, stale := s.dedup.find(id, c.Sequence); known != nil {
-		s.image.Store(&next)
-		return s.duplicateResult(&next, known)
-	} else if stale {
-		s.image.Store(&next)
-		return Result{Index: index, Err: newError(metapb.Verdict_STALE_COMMAND,
-			"metadata command %d of proposer %x is older than the last %d stored results; read the metadata to see "+
-				"whether it took effect", c.Sequence, id, DedupWindow)}
-	}
-	change := edit{Image: &next, index: index, timeMS: c.TimeMs, state: s}
-	res := change.apply(&c)
-	res.Index = index
-	// The command was rejected, so discard any partial changes.
-	if res.Err != nil {
-		next = *s.image.Load()
-		next.Index = index
-	} else if change.onAccept != nil {
-		change.onAccept()
-	}
-	// Rejections are recorded too. Otherwise a retry could succeed after the proposer was told that the command failed.
-	s.dedup.record(id, newOutcome(c.Sequence, res))
-	next.LastCommand = index
-	s.image.Store(&next)
-	return res
-}
-
 // edit is the application of one command. It holds a shallow copy of the image, so every map must be cloned before it
 // is modified.
 type edit struct {
@@ -263,6 +202,9 @@ type edit struct {
 	minISR   uint32 // the proposer's default for min.insync.replicas
 	state    *State
 	onAccept func() // makes changes outside the image, if the command is accepted
+	// ownsTopics means that no published image shares the maps of topics. setTopic then cannot be rolled back, so the
+	// command must not be rejected after it.
+	ownsTopics bool
 }
 
 // apply dispatches a command to its handler.
@@ -344,7 +286,9 @@ func (e *edit) apply(c *metapb.Command) Result {
 
 // setTopic replaces or adds a topic.
 func (e *edit) setTopic(t *Topic) {
-	e.cloneTopics()
+	if !e.ownsTopics {
+		e.cloneTopics()
+	}
 	e.putTopic(t)
 }
 

@@ -17,7 +17,7 @@ func TestAppliedDeletions(t *testing.T) {
 	fromLog, fromSnapshot := newStateMachine(), newStateMachine()
 	apply := func(m stateMachine, command proto.Message) {
 		data, err := proposer.Encode(0, command)
-		if err := errors.Join(err, m.Apply(m.Image().Index+1, data).Err); err != nil {
+		if err := errors.Join(err, m.ApplyNext(m.Image().Index+1, [][]byte{data})[0].Err); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -40,19 +40,19 @@ func newStateMachine() stateMachine {
 	}
 }
 
-func (m stateMachine) Apply(index uint64, data []byte) (result metadata.Result) {
+func (m stateMachine) ApplyNext(index uint64, entries [][]byte) (results []metadata.Result) {
 	m.toReconcile.mu.Lock()
 	defer m.toReconcile.mu.Unlock()
 	before := m.Image().Archive
-	m.deletions.observe(m.State, func() { result = m.State.Apply(index, data) })
+	m.deletions.observe(m.State, func() { results = m.State.ApplyNext(index, entries) })
 	// The archive commits a head every few seconds, and a round of the reconciler visits every topic.
 	if m.Image().Archive != before {
 		m.wakeWaiters()
-		return result
+		return results
 	}
 	m.toReconcile.index = m.Image().Index
 	m.notify()
-	return result
+	return results
 }
 
 func (m stateMachine) Restore(data []byte) (err error) {

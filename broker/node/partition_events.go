@@ -242,14 +242,11 @@ type observedState struct {
 	events *partitionEvents
 }
 
-func (s observedState) Apply(index uint64, data []byte) metadata.Result {
+func (s observedState) ApplyNext(index uint64, entries [][]byte) []metadata.Result {
 	before := s.Image()
-	result := s.stateMachine.Apply(index, data)
-	// A command that creates a topic changes no other, and a request may have hundreds of such commands.
-	if after := s.Image(); len(after.TopicsByID) <= len(before.TopicsByID) {
-		s.events.observe(before, after)
-	}
-	return result
+	results := s.stateMachine.ApplyNext(index, entries)
+	s.events.observe(before, s.Image())
+	return results
 }
 
 func (s observedState) Restore(data []byte) error {

@@ -30,9 +30,9 @@ import (
 
 // StateMachine is the replicated state, normally a *metadata.State. The node never calls it concurrently.
 type StateMachine interface {
-	// Apply applies the entry at index. data is empty for Raft's own entries. If the result's Err is
-	// metadata.ErrUnsupported, the node stops.
-	Apply(index uint64, data []byte) metadata.Result
+	// ApplyNext applies one or more of the entries that begin at index, and returns a result for each of those. Raft's
+	// own entries are empty. If a result's Err is metadata.ErrUnsupported, the node stops.
+	ApplyNext(index uint64, entries [][]byte) []metadata.Result
 	Snapshot() ([]byte, error)
 	Restore(data []byte) error
 	Hash() uint64

@@ -44,11 +44,11 @@ type durabilityChecker struct {
 	member uint64
 }
 
-// Apply implements StateMachine.
-func (w *durabilityChecker) Apply(index uint64, data []byte) metadata.Result {
+// ApplyNext implements StateMachine.
+func (w *durabilityChecker) ApplyNext(index uint64, entries [][]byte) []metadata.Result {
 	disk := w.group.disk(w.member)
 	if ok, err := vfs.Exists(disk, testDir+"/hardstate.0"); err != nil || !ok {
-		return w.State.Apply(index, data) // still bootstrapping
+		return w.State.ApplyNext(index, entries[:1]) // still bootstrapping
 	}
 	left := disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfs.None)
 	report, err := raftlog.Inspect(raftlog.Options{FS: left, Dir: testDir, DirID: [16]byte{9}})
@@ -57,7 +57,7 @@ func (w *durabilityChecker) Apply(index uint64, data []byte) metadata.Result {
 		defer w.group.mu.Unlock()
 		w.group.violations = append(w.group.violations, fmt.Sprintf("%d on member %x", index, w.member))
 	}
-	return w.State.Apply(index, data)
+	return w.State.ApplyNext(index, entries[:1])
 }
 
 // Send implements Transport. It encodes each message as a real transport would, and queues it for delivery.

@@ -81,9 +81,9 @@ type comparedState struct {
 	h *historyRun
 }
 
-func (s comparedState) Apply(index uint64, data []byte) metadata.Result {
-	r := s.State.Apply(index, data)
-	s.h.compare(index, s.Hash())
+func (s comparedState) ApplyNext(index uint64, entries [][]byte) []metadata.Result {
+	r := s.State.ApplyNext(index, entries)
+	s.h.compare(s.Image().Index, s.Hash())
 	return r
 }
 

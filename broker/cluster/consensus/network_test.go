@@ -41,12 +41,12 @@ func newCounter(size int) *counter {
 	return c
 }
 
-func (c *counter) Apply(index uint64, data []byte) metadata.Result {
+func (c *counter) ApplyNext(index uint64, entries [][]byte) []metadata.Result {
 	c.index = index
-	if len(data) > 0 {
+	if len(entries[0]) > 0 {
 		c.commands.Add(1)
 	}
-	return metadata.Result{Index: index}
+	return []metadata.Result{{Index: index}}
 }
 
 func (c *counter) Snapshot() ([]byte, error) {

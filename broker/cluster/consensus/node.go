@@ -120,7 +120,7 @@ func (n *Node) openStorage() (err error) {
 	}
 	if n.opts.Bootstrap {
 		// The initial snapshot is stored at BootstrapIndex, so the state machine must have reached that index.
-		if res := n.opts.StateMachine.Apply(raftlog.BootstrapIndex, nil); res.Err != nil {
+		if res := n.opts.StateMachine.ApplyNext(raftlog.BootstrapIndex, [][]byte{nil})[0]; res.Err != nil {
 			return fmt.Errorf("bootstrap controller quorum: %w", res.Err)
 		}
 	}

@@ -257,8 +257,10 @@ func (n *Node) applyEntries(t task, done *taskResult) error {
 			return fmt.Errorf("save the commit index: %w", err)
 		}
 	}
-	for _, e := range t.apply.GetEntries() {
-		index, data := e.GetIndex(), e.GetData()
+	commands := commandsOf(t.apply.GetEntries())
+	var results []metadata.Result // of the entries from i on that the state machine has already applied
+	for i, e := range t.apply.GetEntries() {
+		index := e.GetIndex()
 		if index <= n.machine.applied {
 			return fmt.Errorf("apply: entry %d is out of order: the entries up to %d are already applied", index,
 				n.machine.applied)
@@ -267,11 +269,11 @@ func (n *Node) applyEntries(t task, done *taskResult) error {
 			// A new member ignores a snapshot that does not list it, so a new snapshot is needed.
 			n.machine.conf, n.machine.snapshotDue = conf, true
 		}
-		if e.GetType() != raftpb.EntryNormal {
-			// A membership change is not a command, but the state machine must still advance to its index.
-			data = nil
+		if len(results) == 0 {
+			results = n.opts.StateMachine.ApplyNext(index, commands[i:])
 		}
-		res := n.opts.StateMachine.Apply(index, data)
+		res := results[0]
+		results = results[1:]
 		// Other errors are results, which every member computes alike. Skipping a command that newer members understand
 		// would make this member's state diverge.
 		if errors.Is(res.Err, metadata.ErrUnsupported) {
@@ -283,6 +285,18 @@ func (n *Node) applyEntries(t task, done *taskResult) error {
 	}
 	done.responses = t.apply.GetResponses()
 	return n.maybeSnapshot()
+}
+
+// commandsOf returns the command of each entry. A membership change has none, but the state machine must still advance
+// to its index.
+func commandsOf(entries []*raftpb.Entry) [][]byte {
+	commands := make([][]byte, len(entries))
+	for i, e := range entries {
+		if e.GetType() == raftpb.EntryNormal {
+			commands[i] = e.GetData()
+		}
+	}
+	return commands
 }
 
 // snapshotRetry is the delay before retrying a snapshot that failed for lack of disk space or file descriptors.
