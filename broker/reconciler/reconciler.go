@@ -135,11 +135,11 @@ func (r *Reconciler) updateMemberMarker(image *metadata.Image) {
 func (r *Reconciler) reconcile(previous, image *metadata.Image) (failed map[[16]byte]error) {
 	// The configuration is applied first, because the steps below derive the settings of the logs from it.
 	r.Meta.ApplyDynamicConfig(image)
-	r.coordinators.FollowTopics(previous, image)
 	topics, isFull := r.selectTopics(previous, image)
 	failed = map[[16]byte]error{}
 	var dropped [][16]byte
 	if isFull {
+		r.coordinators.FollowTopics(previous, image)
 		// Drops come first, because a topic that was recreated needs the directory names of its predecessor.
 		dropped = r.dropRemoved(image)
 		r.quarantineUnexplained(image)

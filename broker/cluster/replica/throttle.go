@@ -38,9 +38,22 @@ type throttleLimits struct {
 	replicas map[replicaID][]int32
 }
 
+// hasThrottledRate reports whether any node has a rate. Without one, the throttled replicas of topics have no effect.
+func hasThrottledRate(image *metadata.Image) bool {
+	for _, configs := range image.BrokerConfigs {
+		if configs[config.LeaderThrottledRate] != "" || configs[config.FollowerThrottledRate] != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // throttleLimitsOf derives the limits of a leader from the metadata.
 func throttleLimitsOf(image *metadata.Image, self int32) throttleLimits {
 	limits := throttleLimits{rates: map[int32]float64{}, replicas: map[replicaID][]int32{}}
+	if !hasThrottledRate(image) {
+		return limits
+	}
 	addLimit := func(id replicaID, key string, node int32) {
 		rate, ok := config.ThrottledRate(key, image.BrokerConfigs[metadata.DefaultBroker], image.BrokerConfigs[node])
 		if ok {
