@@ -54,6 +54,11 @@ const staleProducer = 7
 
 // writeTxnStates appends states of one transactional ID, unknown to the running coordinator, and returns their file.
 func (n *node) writeTxnStates(timestamp int64, states ...txn.State) string {
+	// A coordinator that is still loading would read some of the states, and act on them.
+	testenv.Eventually(n.t, "the transaction coordinator", func() bool {
+		isLoaded, err := n.b.Transactions().Loaded()
+		return isLoaded && err == nil
+	})
 	x := txn.New("billing")
 	x.Producer, x.Partitions = txn.Producer{ID: staleProducer}, []txn.Partition{{Topic: "orders"}}
 	x.Timeout, x.Start, x.LastUpdate = 60_000, timestamp, timestamp
