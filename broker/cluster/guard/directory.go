@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/tick"
 )
 
 const (
@@ -144,18 +145,18 @@ func (g *Directory) StopProbes() {
 // runProbes runs rounds of probes, and stops the node as soon as one shows that it must not continue.
 func (g *Directory) runProbes(ctx context.Context) {
 	// The rounds are frequent during startup, which waits for a verified leader, and slow down once the node is ready.
-	for wait := time.Duration(0); ; wait = min(wait+minProbeInterval/5, maxProbeInterval) {
+	for wait := minProbeInterval; ; wait = min(wait+minProbeInterval/5, maxProbeInterval) {
 		if g.life.IsReady() {
-			wait = maxProbeInterval
+			wait = tick.Until(maxProbeInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.wake:
+			// This pause limits the rate of probes, because each message from an unverified member wakes the loop.
+			time.Sleep(minProbeInterval)
 		case <-time.After(wait):
 		}
-		// This pause limits the rate of probes, because each message from an unverified member wakes the loop.
-		time.Sleep(minProbeInterval)
 		err := g.probeRound(ctx, false)
 		// A suspended member rejoins or resumes only during startup, so a suspension that is detected later restarts
 		// the node.
