@@ -97,3 +97,17 @@ func TestPartitionsDoNotFillTheDisk(t *testing.T) {
 	b.mustDelete(t, "t")
 	b.mustProduce(t, kept, 1)
 }
+
+func TestPartitionsDoNotUseUpTheInodes(t *testing.T) {
+	t.Parallel()
+	mem := vfs.NewMem(1)
+	mem.SetFreeInodes(300)
+	b := startBroker(t, mem, mem, noTrash)
+	kept := b.mustCreate(t, "kept")
+	err := b.createTopic(t.Context(), TopicSpec{Name: "t", Partitions: 100, ReplicationFactor: 1})
+	if err == nil || !strings.Contains(err.Error(), "only 300 free inodes") {
+		t.Fatalf("the creation returned %v", err)
+	}
+	b.mustDelete(t, "t")
+	b.mustProduce(t, kept, 1)
+}

@@ -68,6 +68,10 @@ func (s *DiskSpace) IsLocalFull() bool { return s.full.Load() }
 // Reserve returns how many bytes must stay free.
 func (s *DiskSpace) Reserve() int64 { return s.reserve }
 
+// resumeAt returns the free space at which a full disk accepts records again. The margin above the reserve keeps a node
+// at the limit from gaining and losing its leaderships in turn.
+func (s *DiskSpace) resumeAt() int64 { return s.reserve + s.reserve/4 }
+
 // LowBelow returns the free space below which the trash is purged.
 func (s *DiskSpace) LowBelow() int64 { return s.lowBelow }
 
@@ -137,8 +141,7 @@ func (s *DiskSpace) Check() {
 	}
 	needed := s.reserve + pending
 	if s.full.Load() {
-		// The extra margin keeps a node at the limit from gaining and losing its leaderships in turn.
-		needed += s.reserve / 4
+		needed = s.resumeAt() + pending
 	}
 	full := free < needed
 	if s.full.Swap(full) == full {

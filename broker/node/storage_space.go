@@ -38,7 +38,7 @@ func (s *Storage) fileBytesBeyondReserve() int64 {
 func (s *Storage) CheckRoomForLog() (isAmple bool, err error) {
 	const otherFiles = 100 // for WAL segments, snapshots and reports
 	// Some network file systems always report 0. If it is true, the creation fails by itself.
-	free := vfs.FreeInodes(s.env.Dir)
+	free := vfs.FreeInodes(s.FS, s.env.Dir)
 	if free > 0 && free < uint64(s.pendingFiles()+otherFiles) {
 		return false, fmt.Errorf("the file system of %s has only %d free inodes, which its existing partitions need: "+
 			"delete topics with --purge, or enlarge it", s.Dir.Path(), free)
@@ -46,8 +46,7 @@ func (s *Storage) CheckRoomForLog() (isAmple bool, err error) {
 	if !s.space.IsLow() {
 		return free > 0, nil
 	}
-	// The margin is that with which a full disk accepts records again.
-	if spare, ok := s.space.Spare(s.space.Reserve() * 5 / 4); ok && spare < 0 && s.fileBytesBeyondReserve() > 0 {
+	if spare, ok := s.space.Spare(s.space.resumeAt()); ok && spare < 0 && s.fileBytesBeyondReserve() > 0 {
 		return false, fmt.Errorf("the disk of %s has no space for more partitions: delete topics with --purge, or "+
 			"enlarge the disk", s.Dir.Path())
 	}

@@ -17,9 +17,8 @@ func DiskSize(dir string) (int64, error) {
 	return int64(s.Blocks) * int64(s.Bsize), nil
 }
 
-// FreeInodes returns how many more files the host file system that holds dir can take. It returns math.MaxUint64 if no
-// limit is known.
-func FreeInodes(dir string) uint64 {
+// FreeInodes implements InodeCounter.
+func (osFS) FreeInodes(dir string) uint64 {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil || s.Files == 0 {
 		return math.MaxUint64

@@ -1,10 +1,6 @@
 package vfs
 
-import (
-	"math"
-
-	"golang.org/x/sys/windows"
-)
+import "golang.org/x/sys/windows"
 
 // DiskSize returns the total size in bytes of the host file system that holds dir.
 func DiskSize(dir string) (int64, error) {
@@ -18,7 +14,3 @@ func DiskSize(dir string) (int64, error) {
 	}
 	return int64(total), nil
 }
-
-// FreeInodes returns how many more files the host file system that holds dir can take. It returns math.MaxUint64 if no
-// limit is known.
-func FreeInodes(dir string) uint64 { return math.MaxUint64 }

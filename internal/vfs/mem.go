@@ -4,11 +4,13 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -37,6 +39,8 @@ type Mem struct {
 	used     int64  // total size of the files in bytes
 	off      bool
 	noDirect bool
+
+	usedInodes atomic.Uint64 // of math.MaxUint64
 }
 
 // node is a file or a directory. Its name is in its parent.
@@ -377,6 +381,12 @@ func (m *Mem) Free(dir string) (int64, error) {
 	}
 	return max(0, m.limit-m.used), nil
 }
+
+// SetFreeInodes sets the result of FreeInodes. It does not limit the creation of files.
+func (m *Mem) SetFreeInodes(n uint64) { m.usedInodes.Store(math.MaxUint64 - n) }
+
+// FreeInodes implements InodeCounter.
+func (m *Mem) FreeInodes(string) uint64 { return math.MaxUint64 - m.usedInodes.Load() }
 
 type memInfo struct {
 	name string

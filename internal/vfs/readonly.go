@@ -38,6 +38,7 @@ func (r *readOnly) Rename(from, _ string) error                { return readOnly
 func (r *readOnly) SyncDir(name string) error                  { return readOnlyError("sync", name) }
 func (r *readOnly) SyncFS(name string) error                   { return readOnlyError("sync", name) }
 func (r *readOnly) Free(dir string) (int64, error)             { return r.fs.Free(dir) }
+func (r *readOnly) FreeInodes(dir string) uint64               { return FreeInodes(r.fs, dir) }
 func (r *readOnly) ReadDir(name string) ([]fs.FileInfo, error) { return r.fs.ReadDir(name) }
 func (r *readOnly) Stat(name string) (fs.FileInfo, error)      { return r.fs.Stat(name) }
 func (r *readOnly) Lock(dir string) (io.Closer, error)         { return r.fs.Lock(dir) }

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"strings"
 	"syscall"
@@ -74,6 +75,20 @@ type FS interface {
 	Lock(dir string) (io.Closer, error)
 	// Free returns the bytes that an unprivileged writer can still use.
 	Free(dir string) (int64, error)
+}
+
+// InodeCounter is an FS that may limit the number of its files.
+type InodeCounter interface {
+	FreeInodes(dir string) uint64
+}
+
+// FreeInodes returns how many more files the file system that holds dir can take, or math.MaxUint64 if no limit is
+// known.
+func FreeInodes(fsys FS, dir string) uint64 {
+	if counter, ok := fsys.(InodeCounter); ok {
+		return counter.FreeInodes(dir)
+	}
+	return math.MaxUint64
 }
 
 // WritebackStarter is a File that can start writing to disk before Sync is called, which shortens the Sync.
