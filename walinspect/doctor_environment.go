@@ -13,8 +13,11 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// minFreeBytes is the free space below which a disk counts as full.
-const minFreeBytes = 1 << 20
+// A disk counts as full below either of these limits.
+const (
+	minFreeBytes  = 1 << 20
+	minFreeInodes = 20
+)
 
 // checkEnvironment returns the findings that are not about damaged data: an interrupted bootstrap, disk space,
 // permissions, marker files, and a node ID that does not match the settings.
@@ -69,6 +72,11 @@ func (t *Target) checkDiskSpace() (out []finding.Finding) {
 	type disk struct{ free, total int64 }
 	seen := map[disk]bool{}
 	for _, dir := range t.volumeDirs() {
+		if inodes := vfs.FreeInodes(t.disk, dir); inodes < minFreeInodes {
+			return []finding.Finding{{Code: finding.DiskFull, File: t.rel(dir), Record: "disk",
+				Evidence: fmt.Sprintf("the file system has %s left (see df -i), and each new file needs one",
+					humanize.Count(int(inodes), "inode"))}}
+		}
 		free, err := t.fs.Free(dir)
 		if err != nil {
 			continue

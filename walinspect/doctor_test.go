@@ -121,18 +121,34 @@ func TestCausesAreComplete(t *testing.T) {
 	}
 }
 
-// TestDoctorFullDisk checks that a full disk whose reserve was released is reported.
+// TestDoctorFullDisk checks that a full disk whose reserve was released is reported, and so is one without inodes.
 func TestDoctorFullDisk(t *testing.T) {
-	fs := vfs.NewMem(1)
-	must(t, vfs.MkdirAll(fs, "/data/wal"))
-	must(t, vfs.MkdirAll(fs, "/data/topics"))
-	fs.SetLimit(1000)
-	target, err := Open(Options{FS: fs, Path: "/data"})
-	must(t, err)
-	d, err := target.Diagnose(Default)
-	must(t, err)
-	if !slices.ContainsFunc(d.Problems, func(p Problem) bool { return p.Code == "disk-full" }) {
-		t.Fatalf("%+v", d)
+	for name, exhaust := range map[string]func(*vfs.Mem){
+		"bytes":  func(fs *vfs.Mem) { fs.SetLimit(1000) },
+		"inodes": func(fs *vfs.Mem) { fs.SetFreeInodes(0) },
+	} {
+		fs := vfs.NewMem(1)
+		must(t, vfs.MkdirAll(fs, "/data/wal"))
+		must(t, vfs.MkdirAll(fs, "/data/topics"))
+		exhaust(fs)
+		target, err := Open(Options{FS: fs, Path: "/data"})
+		must(t, err)
+		d, err := target.Diagnose(Default)
+		must(t, err)
+		if !slices.ContainsFunc(d.Problems, func(p Problem) bool { return p.Code == "disk-full" }) {
+			t.Errorf("without %s: %+v", name, d)
+		}
+	}
+}
+
+// Without a checkpoint, it is unknown whether an index was fsynced. Its damage still loses no record.
+func TestAmbiguousIndexIsNotTheEndOfTheWAL(t *testing.T) {
+	f := &finding.Finding{
+		Code: finding.FileMissing, Verdict: finding.Ambiguous, File: "topics/orders-0/" + segment.Index.Name(0),
+	}
+	i := slices.IndexFunc(causes, func(c cause) bool { return c.matches(f) })
+	if causes[i].code != "derived-damaged" {
+		t.Errorf("the cause is %s", causes[i].code)
 	}
 }
 

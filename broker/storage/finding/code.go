@@ -32,7 +32,7 @@ const (
 	WALUnusable         // the WAL and the checkpoint cannot be checked against each other
 	RaftMissing         // raft/ is missing
 	BootstrapIncomplete // the first startup was interrupted, so nothing was ever acknowledged
-	DiskFull            // the disk is full and the WAL's reserve file is used up
+	DiskFull            // the disk is full and the WAL's reserve file is used up, or no inodes are left
 	DiskLow             // disk space is so low that the node rejects records
 	ReadOnlyDisk        // the file system is read-only
 	OtherOwner          // the owner of the directory lacks write permission
