@@ -301,8 +301,8 @@ var causes = []cause{
 	{
 		code:    "disk-full",
 		matches: hasCode(finding.DiskFull),
-		diagnosis: "The disk that holds %s is full, and startup needs free space on it. Free up space outside the " +
-			"data directory or enlarge the disk, then start the node.",
+		diagnosis: "The disk that holds %s is full, and the node needs free space on it. Free up space outside " +
+			"the data directory or enlarge the disk, then start the node.",
 		next: (*Target).serveCommand,
 	},
 	{

@@ -73,6 +73,9 @@ func (t *Target) checkDiskSpace() (out []finding.Finding) {
 	seen := map[disk]bool{}
 	for _, dir := range t.volumeDirs() {
 		if inodes := vfs.FreeInodes(t.disk, dir); inodes < minFreeInodes {
+			if dir == t.Root {
+				dir = filepath.Join(dir, datadir.TopicsDir) // a clearer name than "."
+			}
 			return []finding.Finding{{Code: finding.DiskFull, File: t.rel(dir), Record: "disk",
 				Evidence: fmt.Sprintf("the file system has %s left (see df -i), and each new file needs one",
 					humanize.Count(int(inodes), "inode"))}}
