@@ -11,21 +11,10 @@ import (
 // metadata catches up with that epoch, because clients compare the two.
 func TestEpochAfterAFullDisk(t *testing.T) {
 	t.Parallel()
-	// On a slow machine the flusher can find the disk full before the WAL does. Appends are then rejected before they
-	// get offsets, which needs no new epoch, so the scenario is repeated.
-	for range 10 {
-		if fullDiskRaisesEpoch(t) {
-			return
-		}
-	}
-	t.Fatal("appends were rejected, and their offsets are reused in the same leader epoch")
-}
-
-// fullDiskRaisesEpoch fills the disk of a new broker, and reports whether that raised the log's leader epoch. If so, it
-// checks that the metadata follows.
-func fullDiskRaisesEpoch(t *testing.T) bool {
 	mem := vfs.NewMem(1)
-	b := startBroker(t, mem, mem, "chronik.disk.reserve.bytes=0", "chronik.journal.max.bytes=1073741824")
+	// The disk always reports free space. Otherwise the node's periodic check could reject the appends before they get
+	// offsets, which needs no new epoch.
+	b := startBroker(t, mem, lowDisk{mem}, "chronik.disk.reserve.bytes=0", "chronik.journal.max.bytes=1073741824")
 	l := b.mustCreate(t, "t")
 	b.mustProduce(t, l, 1)
 	before := l.LeaderEpoch()
@@ -46,8 +35,7 @@ func fullDiskRaisesEpoch(t *testing.T) bool {
 		}
 	}
 	if l.LeaderEpoch() == before {
-		mem.SetLimit(1 << 30)
-		return false
+		t.Error("appends were rejected, and their offsets are reused in the same leader epoch")
 	}
 	mem.SetLimit(1 << 30)
 	testenv.Eventually(t, "the metadata to reach the leader epoch of the log", func() bool {
@@ -55,5 +43,4 @@ func fullDiskRaisesEpoch(t *testing.T) bool {
 		return p.LeaderEpoch == l.LeaderEpoch() && l.RequiredEpoch() == l.LeaderEpoch()
 	})
 	b.mustProduce(t, l, 1)
-	return true
 }
