@@ -166,6 +166,7 @@ func (m *Model) startPoll() tea.Cmd {
 	}
 	round := m.pollSeq
 	want := m.pollRequest()
+	m.history.SortFor(want)
 	ctx := m.ctx
 	source := m.source
 	return func() tea.Msg { return pollResult{round, source.Poll(ctx, want)} }

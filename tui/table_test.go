@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"chronik.dev/chronik/broker/admin"
 )
 
 var (
@@ -13,7 +15,7 @@ var (
 
 // At any width from 60 columns on, a number is shown in full or not at all, and the lag is always shown.
 func TestNumbersAreNotCut(t *testing.T) {
-	for _, keys := range []string{"1", "3", "3 down down enter", "4", "8"} {
+	for _, keys := range []string{"1", "3", "3 down down down enter", "4", "8"} {
 		for w := 60; w <= 170; w += 5 {
 			m := playSession(t, loadSession(t, "cluster"), Mono, w, 24)
 			pressKeysSlowly(m, strings.Fields(keys)...)
@@ -57,4 +59,17 @@ func TestClipOmitsPartialNumber(t *testing.T) {
 			t.Errorf("%d cells: %q, want %q", w, got, want)
 		}
 	}
+}
+
+// The overview has loaded the topics by size. A key that is pressed before the next poll ends must select the row that
+// it would select afterwards.
+func TestListOpensInItsOwnOrder(t *testing.T) {
+	m := newFakeCluster().open(false)
+	m.history.Last.Topics = &admin.Page[admin.Topic]{Total: 3, All: 3, Items: []admin.Topic{
+		{Name: "__consumer_offsets", Internal: true, SizeBytes: 800},
+		{Name: "orders", SizeBytes: 100},
+		{Name: "payments"},
+	}}
+	m.showScreen(topicsID) // its poll never runs
+	expectAfter(t, m, "down", `orders .*\n▸ payments .*\n  __consumer_offsets`)
 }

@@ -252,6 +252,35 @@ func keepIfNil[T any](p **T, earlier *T) {
 	}
 }
 
+// SortFor puts the loaded topics and groups into the order of a request. Several screens share these lists, so the rows
+// would otherwise move under the cursor when the response arrives.
+func (h *History) SortFor(req PollRequest) {
+	if h.Last == nil {
+		return
+	}
+	last := *h.Last
+	last.Topics = sortedPage(last.Topics, req.Topics, admin.SelectTopics)
+	last.Groups = sortedPage(last.Groups, req.Groups, admin.SelectGroups)
+	h.Last = &last
+}
+
+// sortedPage returns a copy of a page with the same rows, in the order of q. page and q may be nil.
+func sortedPage[T any](
+	page *admin.Page[T], q *Query, selectRows func([]T, url.Values) (*admin.Page[T], error),
+) *admin.Page[T] {
+	if page == nil || q == nil {
+		return page
+	}
+	all := Query{Sort: q.Sort, Limit: len(page.Items)}
+	rows, err := selectRows(page.Items, all.Values())
+	if err != nil {
+		return page // the poll reports the same error
+	}
+	sorted := *page
+	sorted.Items = rows.Items
+	return &sorted
+}
+
 // Age returns the age of the newest response. ok is false before the first.
 func (h *History) Age() (age time.Duration, ok bool) {
 	if h.Last == nil {
