@@ -214,10 +214,11 @@ func (c *cluster) close() {
 		_ = n.(*node.Node).Kill() // fails only if it has exited already
 		return true
 	})
-	c.load.Wait()
+	// The end of a client's context does not fail its buffered records, so ProduceSync may wait until Close.
 	for _, client := range c.clients {
 		client.Close()
 	}
+	c.load.Wait()
 	_ = c.ports.Close()
 }
 
