@@ -59,7 +59,7 @@ func Run(args []string) (err error) {
 	flags.DurationVar(&c.turn, "turn", 500*time.Millisecond, "how long one broker is under load in a round")
 	flags.Float64Var(&c.precision, "precision", 5, "end a workload when the intervals are within ± this `percentage`")
 	flags.DurationVar(&c.limit, "limit", 3*time.Minute, "end a workload after this time, whatever its intervals")
-	flags.DurationVar(&c.warmTime, "warm-limit", 5*time.Minute, "longest warm-up of Kafka for each workload")
+	flags.DurationVar(&c.warmTime, "warm-limit", 10*time.Minute, "longest warm-up of Kafka for each workload")
 	rig.Parse(flags, args)
 	for name := range strings.FieldsSeq(*selected) {
 		if _, ok := workloads[name]; !ok {

@@ -64,10 +64,11 @@ func (t *trial) applies() bool {
 	return t.broker.kind != minimalBroker || !t.isFetch()
 }
 
-// Kafka is warm when warmPatience windows in a row have not improved on the best one by the factor warmGain.
+// Kafka is warm when no window has improved on the best one by the factor warmGain for warmPatience, multiplied by the
+// number of nodes. Their JIT compilers share the processors, so that a cluster improves more slowly.
 const (
 	warmWindow   = 10 * time.Second
-	warmPatience = 3
+	warmPatience = time.Minute
 	warmGain     = 1.05
 )
 
@@ -80,7 +81,7 @@ func (t *trial) warmUp() error {
 	}
 	var bestRate, bestEfficiency float64
 	began := time.Now()
-	for flat := 0; flat < warmPatience; {
+	for improved := began; time.Since(improved) < warmPatience*time.Duration(t.nodes); {
 		if time.Since(began) >= t.warmTime {
 			fmt.Printf("%s: %s may not be warm after --warm-limit %v\n", t.name, t.broker.name, t.warmTime)
 			return nil
@@ -90,9 +91,8 @@ func (t *trial) warmUp() error {
 			return err
 		}
 		rate, efficiency := m.Result.RecordsPerSec, float64(m.Result.Records)/m.CPUSeconds
-		flat++
 		if rate > bestRate*warmGain || efficiency > bestEfficiency*warmGain {
-			flat, bestRate, bestEfficiency = 0, max(bestRate, rate), max(bestEfficiency, efficiency)
+			improved, bestRate, bestEfficiency = time.Now(), max(bestRate, rate), max(bestEfficiency, efficiency)
 		}
 	}
 	fmt.Printf("%s: %s is warm after %.0f s\n", t.name, t.broker.name, time.Since(began).Seconds())
