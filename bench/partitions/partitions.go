@@ -140,8 +140,10 @@ func (m *benchmark) create(ctx context.Context) error {
 		return err
 	}
 	written := time.Since(began)
-	if err := m.awaitFiles(ctx); err != nil {
-		return err
+	for i, topic := range m.topics {
+		if err := rig.AwaitFiles(ctx, topic, m.count(i), m.cluster.LogDirs...); err != nil {
+			return err
+		}
 	}
 	printRow(fmt.Sprintf("create %d partitions in %d topics", m.partitions, len(m.topics)),
 		"%.1f s; a record in each after %.1f s; all files after %.1f s; %s", created.Seconds(), written.Seconds(),

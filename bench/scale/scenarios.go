@@ -23,6 +23,9 @@ func (b *benchmark) measurePartitions(count int) {
 	}
 	b.addRow(fmt.Sprintf("create %d partitions", count), "%.1f s; resident %.0f MiB",
 		time.Since(began).Seconds(), b.usage().ResidentKiB/1024)
+	for i := 0; i < count && b.err == nil; i += 1000 {
+		b.check(rig.AwaitFiles(b.Context(), fmt.Sprintf("t%d", i), min(1000, count-i), filepath.Join(b.dir, "topics")))
+	}
 	if b.err != nil {
 		return
 	}
