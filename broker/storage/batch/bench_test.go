@@ -31,3 +31,12 @@ func BenchmarkRecords(b *testing.B) {
 		})
 	}
 }
+
+func BenchmarkCheckRecords(b *testing.B) {
+	raw := sample(b, None, 1000)
+	for b.Loop() {
+		if err := CheckRecords(raw, testLimit); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -57,9 +57,12 @@ func (c *cursor) readAll(h *Header, fn func(encoded []byte) error) error {
 	last := int64(-1)
 	for range h.Count {
 		start := c.pos
-		delta, err := c.readRecord(h)
-		if err != nil {
-			return err
+		delta, ok := c.readSmallRecord(h)
+		if !ok {
+			var err error
+			if delta, err = c.readRecord(h); err != nil {
+				return err
+			}
 		}
 		if delta <= last || delta > int64(h.LastOffsetDelta) {
 			return newError(BadDelta, c.errorOffset(start), "offset delta is %d after %d, the batch's last is %d",
@@ -111,15 +114,6 @@ func (c *cursor) readVarlong() (int64, error) {
 // bytes, which no client can read.
 func (c *cursor) readVarint() (int64, error) {
 	from := c.pos
-	if b := c.b[from:]; len(b) > 1 && b[0]&b[1] < 0x80 { // fast path for one or two bytes
-		u := int64(b[0])
-		c.pos++
-		if u >= 0x80 {
-			u = u&0x7f | int64(b[1])<<7
-			c.pos++
-		}
-		return u>>1 ^ -(u & 1), nil
-	}
 	v, err := c.readVarlong()
 	if err == nil && (c.pos-from > binary.MaxVarintLen32 || v != int64(int32(v))) {
 		return 0, newError(BadRecord, c.errorOffset(from), "a varint of %d bytes does not encode a 32-bit number",
