@@ -116,7 +116,7 @@ func (c *comparison) runWorkload(name string) error {
 			continue
 		}
 		defer t.closeTopics()
-		if err := t.warmUp(); err != nil {
+		if err := t.warmUp(name); err != nil {
 			return fmt.Errorf("%s: %w", b.name, err)
 		}
 		trials = append(trials, t)
@@ -132,7 +132,8 @@ func (c *comparison) runWorkload(name string) error {
 	for _, t := range trials {
 		t.rate = int(slowest / 2)
 		t.turns = nil
-		if _, err := t.takeTurn(c.turn); err != nil {
+		// The batches are smaller at this rate, so other code is hot.
+		if err := t.warmUp(name + halfRateSuffix); err != nil {
 			return err
 		}
 	}

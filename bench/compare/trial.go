@@ -57,13 +57,13 @@ const (
 
 // warmUp runs the workload until the JIT compiler has done its work. The CPU time of a record counts as well as the
 // rate, because it includes the compiler's, and also shows the progress of a workload whose rate is fixed.
-func (t *trial) warmUp() error {
+func (t *trial) warmUp(title string) error {
 	if t.task != nil && t.task.settings != nil {
 		if err := t.addSettings(t.broker, t.task.settings); err != nil {
 			return err
 		}
 	}
-	marker := filepath.Join(t.broker.dir, t.name+".warm")
+	marker := filepath.Join(t.broker.dir, title+".warm")
 	if _, err := os.Stat(marker); err == nil || t.broker.kind != kafkaBroker {
 		_, err := t.takeTurn(2 * time.Second)
 		return errors.Join(err, t.settle())
@@ -72,7 +72,7 @@ func (t *trial) warmUp() error {
 	began := time.Now()
 	for improved := began; time.Since(improved) < warmPatience*time.Duration(t.nodes); {
 		if time.Since(began) >= t.warmTime {
-			fmt.Printf("%s: %s may not be warm after --warm-limit %v\n", t.name, t.broker.name, t.warmTime)
+			fmt.Printf("%s: %s may not be warm after --warm-limit %v\n", title, t.broker.name, t.warmTime)
 			return nil
 		}
 		m, err := t.takeTurn(warmWindow)
@@ -84,7 +84,7 @@ func (t *trial) warmUp() error {
 			improved, bestRate, bestEfficiency = time.Now(), max(bestRate, rate), max(bestEfficiency, efficiency)
 		}
 	}
-	fmt.Printf("%s: %s is warm after %.0f s\n", t.name, t.broker.name, time.Since(began).Seconds())
+	fmt.Printf("%s: %s is warm after %.0f s\n", title, t.broker.name, time.Since(began).Seconds())
 	return os.WriteFile(marker, nil, 0o644)
 }
 
