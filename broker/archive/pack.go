@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
-	"slices"
 
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
@@ -42,7 +41,13 @@ func (b *PackBuilder) Cap() int { return cap(b.data) }
 func (b *PackBuilder) IsEmpty() bool { return len(b.rows) == 0 }
 
 // Grow makes room for n more bytes, which saves copying.
-func (b *PackBuilder) Grow(n int) { b.data = slices.Grow(b.data, n) }
+func (b *PackBuilder) Grow(n int) {
+	// slices.Grow cannot be preempted while it clears the new memory. A garbage collection that starts meanwhile
+	// would stop all requests until then.
+	if cap(b.data)-len(b.data) < n {
+		b.data = append(make([]byte, 0, len(b.data)+n), b.data...)
+	}
+}
 
 // Reset empties the builder and keeps its memory. The data that Seal returned must no longer be in use.
 func (b *PackBuilder) Reset() { b.data, b.rows = b.data[:0], nil }

@@ -65,6 +65,11 @@ func (f *osFile) StartWriteback(off, length int64) {
 	})
 }
 
+func (osFS) isOnLocalDisk(name string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(name, &st) == nil && (st.Type == unix.EXT4_SUPER_MAGIC || st.Type == unix.XFS_SUPER_MAGIC)
+}
+
 func (osFS) openToSend(name string) *os.File {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

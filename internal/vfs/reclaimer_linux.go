@@ -8,13 +8,9 @@ import (
 
 // openToReclaim returns nil unless name is a large regular file on a local file system. NFS and FUSE would keep an
 // open file under a hidden name, which prevents the removal of its directory.
-func (osFS) openToReclaim(name string) *os.File {
+func (o osFS) openToReclaim(name string) *os.File {
 	info, err := os.Lstat(name)
-	if err != nil || !info.Mode().IsRegular() || info.Size() <= reclaimStep {
-		return nil
-	}
-	var st unix.Statfs_t
-	if unix.Statfs(name, &st) != nil || (st.Type != unix.EXT4_SUPER_MAGIC && st.Type != unix.XFS_SUPER_MAGIC) {
+	if err != nil || !info.Mode().IsRegular() || info.Size() <= reclaimStep || !o.isOnLocalDisk(name) {
 		return nil
 	}
 	f, _ := os.OpenFile(name, os.O_WRONLY, 0)

@@ -102,6 +102,12 @@ func StartWriteback(f File, off, length int64) {
 	}
 }
 
+// IsOnLocalDisk reports whether a file is known to be on ext4 or XFS.
+func IsOnLocalDisk(fsys FS, name string) bool {
+	host, ok := fsys.(interface{ isOnLocalDisk(name string) bool })
+	return ok && host.isOnLocalDisk(name)
+}
+
 // sendfileOpener is an FS whose files can be used with sendfile(2).
 type sendfileOpener interface {
 	openToSend(name string) *os.File

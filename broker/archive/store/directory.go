@@ -26,7 +26,9 @@ const (
 	tempLifetime = 24 * time.Hour
 	// maxFileRequests limits the goroutines that an unresponsive file server can block.
 	maxFileRequests = 32
-	writeSize       = 1 << 20
+	// An object is written in about maxWrites steps at most, each of at least minWriteSize bytes.
+	maxWrites    = 32
+	minWriteSize = 256 << 10
 )
 
 // directory is a Store in a file system. Several nodes may use the same directory at once.
@@ -144,11 +146,18 @@ func (d *directory) writeTemp(source io.Reader, size int64) (string, error) {
 		return "", err
 	}
 	temp := filepath.Join(d.path(tempDir), rand.Text())
-	f, err := d.fs.OpenFile(temp, os.O_CREATE|os.O_EXCL|os.O_WRONLY)
+	step := max(size/maxWrites&^(vfs.BlockSize-1), minWriteSize)
+	flag := os.O_CREATE | os.O_EXCL | os.O_WRONLY
+	// A local disk may also hold the WAL, whose fsyncs would wait behind a whole pack. Each step therefore reaches the
+	// disk before the next begins.
+	if size > step && vfs.IsOnLocalDisk(d.fs, d.root) {
+		flag |= vfs.DSync
+	}
+	f, err := d.fs.OpenFile(temp, flag)
 	if err != nil {
 		return "", err
 	}
-	if _, err = io.CopyBuffer(io.NewOffsetWriter(f, 0), source, make([]byte, min(size+1, writeSize))); err == nil {
+	if _, err = io.CopyBuffer(io.NewOffsetWriter(f, 0), source, make([]byte, min(size+1, step))); err == nil {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
