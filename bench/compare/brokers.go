@@ -34,6 +34,7 @@ type broker struct {
 	cluster   *node.Cluster // only for chronik
 	port      int           // the first of a hundred
 	logDirs   []string      // the parents of the partition directories
+	archives  []string      // directories to remove at the end
 	admin     *kadm.Client
 	pids      []int
 	calls     callCounter
@@ -170,10 +171,11 @@ func (c *comparison) startNodes(b *broker, nodes ...*node.Node) error {
 
 // addSettings restarts chronik with further settings, which stay for the rest of the run.
 func (c *comparison) addSettings(b *broker, settings []string) error {
-	dir, err := os.MkdirTemp(b.dir, "")
+	dir, err := os.MkdirTemp(cmp.Or(c.archiveDir, b.dir), "")
 	if err != nil {
 		return err
 	}
+	b.archives = append(b.archives, dir)
 	for _, n := range b.cluster.Nodes {
 		for _, s := range settings {
 			n.Settings = append(n.Settings, strings.ReplaceAll(s, "{dir}", dir))
@@ -269,6 +271,9 @@ func (c *comparison) stopBrokers() {
 			if err := exec.Command(c.kafka, "kill", b.dir).Run(); err != nil {
 				fmt.Fprintf(os.Stderr, "cannot kill %s: %v\n", b.name, err)
 			}
+		}
+		for _, dir := range b.archives {
+			_ = os.RemoveAll(dir)
 		}
 		b.stopSlowDevices()
 	}

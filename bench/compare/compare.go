@@ -30,6 +30,7 @@ type comparison struct {
 	*rig.Rig
 	kafka                 string
 	keepDir, profileDir   string
+	archiveDir            string
 	isSlow, countsCalls   bool
 	nodes, port           int
 	turn, limit, warmTime time.Duration
@@ -58,6 +59,7 @@ func Run(args []string) (err error) {
 	flags.IntVar(&c.nodes, "nodes", 1, "nodes per cluster, which is also the replication factor")
 	flags.StringVar(&c.keepDir, "keep-kafka", "", "leave Kafka running in this `directory`, or use the one that is")
 	flags.StringVar(&c.profileDir, "profile", "", "write a CPU profile of chronik for each workload to this `directory`")
+	flags.StringVar(&c.archiveDir, "archive-dir", "", "the `directory` for archives (default: beside the logs)")
 	flags.BoolVar(&c.isSlow, "slow", false, "delay each fsync by 2 ms, and each round trip between nodes by 1 ms")
 	flags.BoolVar(&c.countsCalls, "calls", false, "count system calls, which slows them down")
 	flags.IntVar(&c.port, "base-port", 19092, "first port on 127.0.0.1; each broker has 100")

@@ -286,11 +286,27 @@ func enableArchive(t *trial) (err error) {
 	return t.setConfig("chronik.archive.enable", "true", t.topics...)
 }
 
-func archiveForOneTurn(t *trial) error {
-	time.Sleep(t.turn)
-	err := t.await("an upload of records", func() (bool, error) {
+// catchUpArchive lets the archive upload what the topics already hold, so that the turn has only regular uploads.
+func catchUpArchive(t *trial) error {
+	if err := errors.Join(enableArchive(t), t.awaitUpload()); err != nil {
+		return err
+	}
+	return t.await("the end of the first upload", func() (_ bool, err error) {
+		before := t.counter
+		time.Sleep(700 * time.Millisecond)
+		t.counter, err = t.broker.metric(uploadedBytes)
+		return t.counter == before, err
+	})
+}
+
+func (t *trial) awaitUpload() error {
+	return t.await("an upload of records", func() (bool, error) {
 		uploaded, err := t.broker.metric(uploadedBytes)
 		return uploaded > t.counter+1<<18, err
 	})
-	return errors.Join(err, disableArchive(t))
+}
+
+func archiveForOneTurn(t *trial) error {
+	time.Sleep(t.turn)
+	return errors.Join(t.awaitUpload(), disableArchive(t))
 }

@@ -49,6 +49,9 @@ var workloads = map[string]workload{
 	"retention":     beside(&task{prepare: fillExpiringTopic, run: expireSegments}),
 	"scrub":         beside(&task{needsCluster: true, prepare: beginScrub, run: awaitScrub}),
 	"archive": beside(&task{
+		settings: withArchive, setUp: disableArchive, prepare: catchUpArchive, run: archiveForOneTurn,
+	}),
+	"archive-first": beside(&task{
 		settings: withArchive, setUp: disableArchive, prepare: enableArchive, run: archiveForOneTurn,
 	}),
 }
