@@ -132,7 +132,7 @@ func (g *Generator) consumeEvents(c *consumer, since time.Time) {
 			return
 		}
 		now := time.Now()
-		g.failed.Add(int64(len(fetches.Errors())))
+		fetches.EachError(func(_ string, _ int32, err error) { g.count(fmt.Errorf("consume: %w", err)) })
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			for records := p.Records; len(records) > 0; {
 				due, n := leadingRun(records)

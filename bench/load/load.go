@@ -229,7 +229,9 @@ func (g *Generator) newRecord(partition int) *kgo.Record {
 // count counts the outcome of a record, and reports whether it succeeded.
 func (g *Generator) count(err error) bool {
 	if err != nil {
-		g.failed.Add(1)
+		if g.failed.Add(1) == 1 {
+			fmt.Fprintln(os.Stderr, "first error:", err)
+		}
 		return false
 	}
 	g.records.Add(1)
