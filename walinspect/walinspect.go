@@ -155,7 +155,7 @@ func Open(o Options) (*Target, error) {
 		return nil, err
 	}
 	if info.IsDir() {
-		err = cmp.Or(t.checkReadable(o.Path), t.detectDir(o.Format))
+		err = cmp.Or(t.checkReadable(o.Path), datadir.CheckUnfinishedCopy(o.FS, o.Path), t.detectDir(o.Format))
 	} else {
 		err = t.detectFile(o.Format)
 	}

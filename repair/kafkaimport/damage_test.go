@@ -361,7 +361,7 @@ func TestRejectedImports(t *testing.T) {
 	}
 }
 
-// After a power failure at any call, the output has no identity or is complete.
+// After a power failure at any call, the output is empty, marked as unfinished, or complete.
 func TestPowerFailure(t *testing.T) {
 	source := loadCluster(t)
 	rng, complete := rand.New(rand.NewPCG(1, 2)), false
@@ -371,26 +371,9 @@ func TestPowerFailure(t *testing.T) {
 		faulty.PowerOffAfter(calls)
 		_, err := Run(Options{FS: faulty, Dirs: brokers[:1], Out: out, NodeID: 1})
 		complete, disk = err == nil, disk.CrashClone(rng)
-		if complete {
+		hasData, _ := vfs.Exists(disk, path.Join(out, datadir.TopicsDir))
+		if _, err := datadir.Inspect(disk, out); complete || (hasData && !errors.Is(err, datadir.ErrUnfinishedCopy)) {
 			verifyClean(t, disk)
-		} else if _, err := datadir.Inspect(disk, out); err == nil {
-			verifyInterrupted(t, disk)
 		}
 	}
-}
-
-// verifyInterrupted checks an output that has its identity although the import has failed. The two copies of the
-// identity are written one after the other, so one may be incomplete until a node has started.
-func verifyInterrupted(t *testing.T, disk *vfstest.Mem) {
-	target, err := walinspect.Open(walinspect.Options{FS: disk, Path: out})
-	must(t, err)
-	_, err = target.Verify(walinspect.Deep, func(f *finding.Finding) error {
-		if f.Verdict == finding.Notice && strings.HasPrefix(f.File, datadir.IdentityBase+".") {
-			return nil
-		}
-		return fmt.Errorf("wal verify: %+v", f)
-	})
-	must(t, err)
-	t.Run("start", func(t *testing.T) { startNode(t, disk) })
-	verifyClean(t, disk)
 }

@@ -143,5 +143,8 @@ func (im *importer) finishDirectory() error {
 	if err := datadir.RestoreIdentity(im.FS, im.Out, im.report.Identity, 1); err != nil {
 		return err
 	}
+	if err := datadir.FinishCopy(im.FS, im.Out); err != nil {
+		return err
+	}
 	return im.FS.SyncDir(filepath.Dir(im.Out))
 }

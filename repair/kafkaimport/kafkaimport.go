@@ -110,7 +110,7 @@ type importer struct {
 }
 
 // Run imports a cluster. It returns vfs.ErrLocked if a broker is running, replay.ErrRefused, *replay.DamageError, or an
-// I/O error. After an error, Out is removed. After a crash, Out may exist without an identity.
+// I/O error. After an error, Out is removed. After a crash, Out may remain; see datadir.ErrUnfinishedCopy.
 func Run(o Options) (*Report, error) {
 	started := time.Now()
 	im, err := planImport(o, started)
@@ -273,6 +273,9 @@ func (im *importer) build() error {
 	} else if free < need {
 		return fmt.Errorf("%s: %s are needed, but only %s are free: %w; choose another file system", im.Out,
 			humanize.Size(need), humanize.Size(free), syscall.ENOSPC)
+	}
+	if err := datadir.BeginCopy(im.FS, im.Out); err != nil {
+		return err
 	}
 	if err := im.FS.Mkdir(filepath.Join(im.Out, datadir.TopicsDir)); err != nil {
 		return err

@@ -49,10 +49,10 @@ func FindBareWAL(fsys vfs.FS, paths []string) *BareWAL {
 	return nil
 }
 
-// hasMoreThanWAL reports whether a directory has a node's identity, Raft state or partitions.
+// hasMoreThanWAL reports whether a directory has a node's identity, Raft state or partitions, or is an unfinished copy.
 func hasMoreThanWAL(fsys vfs.FS, dir string) bool {
 	identity := statefile.Names(datadir.IdentityBase)
-	parts := []string{identity[0], identity[1], datadir.RaftDir, datadir.TopicsDir}
+	parts := []string{identity[0], identity[1], datadir.RaftDir, datadir.TopicsDir, datadir.UnfinishedCopyFile}
 	return slices.ContainsFunc(parts, func(name string) bool {
 		exists, _ := vfs.Exists(fsys, filepath.Join(dir, name))
 		return exists

@@ -122,8 +122,7 @@ type dirReplay struct {
 // a clean shutdown.
 //
 // It returns vfs.ErrLocked, ErrNodeStarted, *DamageError, ErrRefused if Out exists, *raftlog.DamageError, or an I/O
-// error. After an error, Out is removed. After a crash, Out may exist without an identity, so that no node can start on
-// it.
+// error. After an error, Out is removed. After a crash, Out may remain; see datadir.ErrUnfinishedCopy.
 func ToDir(o DirOptions) (*DirReport, error) {
 	started := time.Now()
 	r, err := newDirReplay(o)
@@ -249,7 +248,7 @@ func (r *dirReplay) createOut() error {
 	}
 	r.created = true
 	r.c = &copier{fs: r.o.FS, source: r.disk, progress: r.addProgress, shouldStop: r.isHopeless}
-	return nil
+	return datadir.BeginCopy(r.o.FS, r.o.Out)
 }
 
 func (r *dirReplay) removeOut() error {
@@ -322,6 +321,9 @@ func (r *dirReplay) build() error {
 		return err
 	}
 	if err := r.copyIdentity(); err != nil {
+		return err
+	}
+	if err := datadir.FinishCopy(fsys, out); err != nil {
 		return err
 	}
 	return fsys.SyncDir(filepath.Dir(out))

@@ -201,6 +201,9 @@ func (r *dirReplay) copyAndRepair() error {
 			return err
 		}
 	}
+	if err := datadir.FinishCopy(r.o.FS, r.o.Out); err != nil {
+		return err
+	}
 	plan, err := r.repairCopy()
 	if err != nil {
 		return err

@@ -21,12 +21,14 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -392,5 +394,45 @@ func TestToDirRefuses(t *testing.T) {
 	report, err := ToDir(DirOptions{FS: disk, Dir: root, Out: outRoot, SkipDamaged: true})
 	if err != nil || len(report.Lost) != 1 {
 		t.Errorf("%+v, %v", report, err)
+	}
+}
+
+// No tool takes the output of an interrupted replay for a damaged node, whose repair would discard records.
+func TestInterruptedReplayIsRecognized(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 6))
+	n := openNode(t, vfstest.NewMem(1), root, rng)
+	n.serve()
+	n.create("a")
+	n.append(n.logs()[0])
+	n.close()
+	unfinished := 0
+	for calls, complete := 0, false; !complete; calls += 1 + rng.IntN(10) {
+		disk := n.disk.Kill()
+		faulty := vfstest.NewFaulty(disk)
+		faulty.PowerOffAfter(calls)
+		_, err := ToDir(DirOptions{FS: faulty, Dir: root, Out: outRoot})
+		complete = err == nil
+		disk = disk.CrashClone(rng)
+		hasData, _ := vfs.Exists(disk, filepath.Join(outRoot, datadir.WALDir))
+		if _, err = datadir.Inspect(disk, outRoot); complete && err != nil {
+			t.Fatal(err)
+		}
+		if err == nil || !hasData {
+			continue
+		}
+		unfinished++
+		errs := map[string]error{}
+		_, errs["serve"] = datadir.Open(disk, outRoot, datadir.Options{NodeID: -1})
+		_, errs["doctor"] = walinspect.Open(walinspect.Options{FS: disk, Path: outRoot})
+		_, errs["repair"] = repair.New(repair.Options{FS: disk, Dir: outRoot}, repair.PlanRepair)
+		_, errs["salvage"] = ToDir(DirOptions{FS: disk, Dir: outRoot, Out: "/again", SkipDamaged: true})
+		for tool, err := range errs {
+			if !errors.Is(err, datadir.ErrUnfinishedCopy) {
+				t.Fatalf("%s, after %d calls: %v", tool, calls, err)
+			}
+		}
+	}
+	if unfinished == 0 {
+		t.Error("no power failure left an unfinished copy")
 	}
 }

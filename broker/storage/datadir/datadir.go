@@ -88,7 +88,7 @@ const (
 // empty, Open initializes it, and it stays in the bootstrapping state until MarkBootstrapped is called.
 //
 // The errors are ErrLocked, ErrRepairInterrupted, ErrOtherNode, ErrOtherCluster, ErrForeign, ErrNoIdentity,
-// *statefile.VersionError and I/O errors.
+// ErrUnfinishedCopy, *statefile.VersionError and I/O errors.
 func Open(fsys vfs.FS, path string, o Options) (*Dir, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -144,6 +144,9 @@ func (d *Dir) checkMounted() error {
 
 func (d *Dir) open(o Options) error {
 	if err := d.checkMounted(); err != nil {
+		return err
+	}
+	if err := CheckUnfinishedCopy(d.fsys, d.path); err != nil {
 		return err
 	}
 	// An interrupted repair is checked before the identity, because it may have left that in an intermediate state too.
@@ -397,13 +400,16 @@ type Info struct {
 	Bootstrapping bool `json:"founding,omitempty"`
 }
 
-// Inspect reads a directory's identity. It changes nothing and holds no lock. Errors are ErrMissing, ErrNoIdentity and
-// *statefile.VersionError.
+// Inspect reads a directory's identity. It changes nothing and holds no lock. Errors are ErrMissing, ErrNoIdentity,
+// ErrUnfinishedCopy and *statefile.VersionError.
 func Inspect(fsys vfs.FS, path string) (*Info, error) {
 	info := &Info{Path: path, Unknown: []string{}}
 	entries, err := fsys.ReadDir(path)
 	if err != nil {
 		return nil, fmt.Errorf("inspect data directory: %w", err)
+	}
+	if err := CheckUnfinishedCopy(fsys, path); err != nil {
+		return nil, err
 	}
 	hasData := false
 	for _, e := range entries {

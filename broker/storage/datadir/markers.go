@@ -18,6 +18,8 @@ const (
 	RolledBackFile   = "rolled-back.json"
 	ClockPauseFile   = "clock-pause.json"
 	DeletionHoldFile = "deletion-hold.json"
+
+	UnfinishedCopyFile = "unfinished-copy.json" // written by the offline tools; see BeginCopy
 )
 
 // maxMarker limits a marker file, in bytes.
@@ -73,17 +75,19 @@ func writeMarker(fsys vfs.FS, path, name string, v any) error {
 }
 
 // ClearMarker durably removes a marker file, if it exists.
-func (d *Dir) ClearMarker(name string) error {
-	if err := d.fsys.Remove(d.Path(name)); errors.Is(err, fs.ErrNotExist) {
+func (d *Dir) ClearMarker(name string) error { return removeMarker(d.fsys, d.path, name) }
+
+func removeMarker(fsys vfs.FS, path, name string) error {
+	if err := fsys.Remove(filepath.Join(path, name)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	return d.fsys.SyncDir(d.path)
+	return fsys.SyncDir(path)
 }
 
 // IsMarker reports whether name is that of a marker file.
 func IsMarker(name string) bool {
 	return name == ExcludedFile || name == MemberFile || name == RolledBackFile || name == ClockPauseFile ||
-		name == DeletionHoldFile
+		name == DeletionHoldFile || name == UnfinishedCopyFile
 }

@@ -84,6 +84,7 @@ var exitCauses = []struct {
 	{raftlog.ErrMissing, exit.Corrupt},
 	{recovery.ErrNoCheckpoint, exit.Corrupt},
 	{datadir.ErrNoIdentity, exit.Corrupt},
+	{datadir.ErrUnfinishedCopy, exit.Corrupt},
 	{writer.ErrNoSpace, exit.NoSpace},
 	{restorer.ErrNoRoom, exit.NoSpace},
 	{vfs.ErrLocked, exit.Running},
