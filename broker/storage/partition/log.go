@@ -19,6 +19,9 @@ type Log struct {
 	name *logName
 	cfg  atomic.Pointer[logstate.Config]
 
+	// pendingRetention is the log start that retention has passed to the WAL, or 0 once that write has ended.
+	pendingRetention atomic.Int64
+
 	// cleanerMu allows one compaction run at a time.
 	cleanerMu waitlock.Mutex
 	// ioMu serializes everything that changes files: flush, roll, truncation, retention, the replacement of compacted

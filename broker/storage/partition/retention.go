@@ -98,6 +98,8 @@ func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 		return nil
 	}
 	total := l.sizeLocked()
+	// The frame of an earlier pass may not be durable yet, and its deletion must not be reported again.
+	logStart := max(l.logStart, l.pendingRetention.Load())
 	start := int64(-1)
 	for i, s := range l.segments.all {
 		if s.BaseOffset() == l.tail.active.base || i == len(l.segments.all)-1 {
@@ -113,8 +115,8 @@ func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 		total -= s.Size()
 		start = next
 		// A segment that an earlier pass has removed stays in the list until the next checkpoint.
-		if next > l.logStart {
-			d := Deletion{max(s.BaseOffset(), l.logStart), next, s.Size(), RetentionMs, cfg.RetentionMs}
+		if next > logStart {
+			d := Deletion{max(s.BaseOffset(), logStart), next, s.Size(), RetentionMs, cfg.RetentionMs}
 			if tooLarge {
 				d.Setting, d.Limit = RetentionBytes, cfg.RetentionBytes
 			}
@@ -127,8 +129,9 @@ func (l *Log) ApplyRetention(now int64, byTime bool) (deleted []Deletion) {
 		// As in Kafka, an active segment whose records have all expired is rolled, and the next pass deletes it.
 		l.rollLocked(cfg)
 	}
-	if start > l.logStart {
-		l.moveLogStartLocked(start, nil)
+	if start > logStart {
+		l.pendingRetention.Store(start)
+		l.moveLogStartLocked(start, func(error) { l.pendingRetention.CompareAndSwap(start, 0) })
 	}
 	return deleted
 }

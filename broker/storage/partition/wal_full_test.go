@@ -226,3 +226,26 @@ func TestDropAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// Retention reports a deletion once while its frame waits for the WAL, and tries again if the WAL rejects the frame.
+func TestRetentionWithPendingFrame(t *testing.T) {
+	r := newRig(t)
+	cfg := logstate.DefaultConfig()
+	l, _ := r.newManualLog(cfg)
+	later := r.now + cfg.RetentionMs + 1
+	l.ApplyRetention(later, true) // rolls the active segment
+	r.wal.sync(-1, nil)
+	if _, _, err := l.Checkpoint(r.wal.Synced()); err != nil {
+		t.Fatal(err)
+	}
+	for _, result := range []error{writer.ErrNoSpace, nil} {
+		first := l.ApplyRetention(later, true)
+		if second := l.ApplyRetention(later, true); first == nil || second != nil {
+			t.Errorf("before the result %v, two passes reported %v and %v", result, first, second)
+		}
+		r.wal.sync(-1, result)
+	}
+	if l.LogStart() != 2 {
+		t.Errorf("the log starts at %d, want 2", l.LogStart())
+	}
+}
