@@ -71,20 +71,19 @@ func TestAllDisksFull(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1, 2, 3)
 	m.awaitThreeVoters()
-	m.createReplicated("t")
-	for id := range m.nodes {
+	leader := m.createReplicated("t")
+	// The leader's disk fills last. Otherwise its leadership could be on its way to a node that still had space.
+	for _, id := range []int32{leader%3 + 1, (leader+1)%3 + 1, leader} {
 		m.fillDisk(id, 8<<20)
-	}
-	m.await("every node to know that all disks are full", func() bool {
-		for _, n := range m.nodes {
-			for id := range m.nodes {
+		m.await("every node to know that the disk is full", func() bool {
+			for _, n := range m.nodes {
 				if !n.space.IsFull(id) {
 					return false
 				}
 			}
-		}
-		return true
-	})
+			return true
+		})
+	}
 	before := m.nodes[1].Image().Topics["t"].Partitions[0].LeaderEpoch
 	n, l := m.leader("t")
 	taken := make(chan error, 1)
