@@ -372,7 +372,10 @@ func TestPowerFailure(t *testing.T) {
 		_, err := Run(Options{FS: faulty, Dirs: brokers[:1], Out: out, NodeID: 1})
 		complete, disk = err == nil, disk.CrashClone(rng)
 		hasData, _ := vfs.Exists(disk, path.Join(out, datadir.TopicsDir))
-		if _, err := datadir.Inspect(disk, out); complete || (hasData && !errors.Is(err, datadir.ErrUnfinishedCopy)) {
+		_, err = datadir.Inspect(disk, out)
+		if complete || err == nil || (hasData && !errors.Is(err, datadir.ErrUnfinishedCopy)) {
+			verifyClean(t, disk)
+			t.Run("start", func(t *testing.T) { startNode(t, disk) })
 			verifyClean(t, disk)
 		}
 	}
