@@ -22,7 +22,8 @@ const module = "chronik.dev/chronik"
 var vaguePackageNames = regexp.MustCompile(`^(util|utils|common|helper|helpers|types|misc|shared)$`)
 
 var topLevelDirs = []string{
-	"bench", "broker", "cmd", "docs", "internal", "raftdump", "repair", "test", "testdata", "tui", "walinspect",
+	"bench", "broker", "client", "cmd", "docs", "internal", "raftdump", "repair", "test", "testdata", "tui",
+	"walinspect",
 }
 
 // goPackage is the output of `go list -json` for one package, with import paths relative to the module.
@@ -125,17 +126,13 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestPackageGroups checks that storage knows nothing of the cluster, and that internal knows nothing of chronik. The
-// exception is internal/client, which talks to nodes and so shares their settings, reports and health rules.
+// TestPackageGroups checks that storage knows nothing of the cluster, and that internal knows nothing of chronik.
 func TestPackageGroups(t *testing.T) {
 	allowed := map[string][]string{
 		"broker/storage": {"broker/storage", "broker/config", "internal"},
 		"internal":       {"internal"},
 	}
 	for _, p := range listPackages(t) {
-		if isUnder(p.ImportPath, "internal/client") {
-			continue // see TestClientPackages
-		}
 		for group, dirs := range allowed {
 			for _, imported := range p.Imports {
 				if isUnder(p.ImportPath, group) && !isUnder(imported, dirs...) {
@@ -146,16 +143,16 @@ func TestPackageGroups(t *testing.T) {
 	}
 }
 
-// TestClientPackages checks that internal/client knows nothing of the command line, and that nothing that it builds on
+// TestClientPackages checks that client knows nothing of the command line, and that nothing that it builds on
 // depends on it.
 func TestClientPackages(t *testing.T) {
 	for _, p := range listPackages(t) {
-		isClient := isUnder(p.ImportPath, "internal/client")
+		isClient := isUnder(p.ImportPath, "client")
 		for _, imported := range p.Imports {
-			if isClient && !isUnder(imported, "internal", "broker") {
+			if isClient && !isUnder(imported, "internal", "broker", "client") {
 				t.Errorf("%s imports %s; client packages may import only internal and broker", p.ImportPath, imported)
 			}
-			if !isClient && isUnder(p.ImportPath, "internal", "broker") && isUnder(imported, "internal/client") {
+			if !isClient && isUnder(p.ImportPath, "internal", "broker") && isUnder(imported, "client") {
 				t.Errorf("%s imports the client package %s", p.ImportPath, imported)
 			}
 		}

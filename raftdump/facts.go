@@ -11,8 +11,8 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/client/acltext"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/acltext"
 	"chronik.dev/chronik/internal/humanize"
 )
 

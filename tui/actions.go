@@ -8,10 +8,10 @@ import (
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/lag"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/txnstate"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/txnstate"
 	"chronik.dev/chronik/internal/ident"
 )
 

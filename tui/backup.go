@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/archive/archivereport"
-	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 

@@ -13,9 +13,9 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"chronik.dev/chronik/broker/admin"
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // Limits of the record browser, which bound its memory.

@@ -8,9 +8,9 @@ import (
 
 	tea "github.com/charmbracelet/bubbletea"
 
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/recordtext"
-	"chronik.dev/chronik/internal/client/schemas"
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/recordtext"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/internal/humanize"
 )
 

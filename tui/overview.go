@@ -5,7 +5,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 

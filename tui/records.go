@@ -10,9 +10,9 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/recordtext"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/recordtext"
 	"chronik.dev/chronik/internal/humanize"
 )
 

@@ -6,7 +6,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/client/groupstate"
 	"chronik.dev/chronik/internal/humanize"
 )
 

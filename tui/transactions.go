@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/admin"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/txnstate"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/txnstate"
 )
 
 func newTransactionList() *list {

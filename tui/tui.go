@@ -22,9 +22,9 @@ import (
 
 	tea "github.com/charmbracelet/bubbletea"
 
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/session"
 	_ "chronik.dev/chronik/tui/background" // initialized before bubbletea; see its package comment
 	"chronik.dev/chronik/tui/live"
 )

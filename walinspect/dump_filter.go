@@ -8,7 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/wal"
-	"chronik.dev/chronik/internal/client/schemas"
+	"chronik.dev/chronik/client/schemas"
 )
 
 // Filter selects what Dump emits. The zero value selects all frames and batches, but no records.

@@ -16,7 +16,7 @@ import (
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/client/schemas"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/walinspect/records"
 )
 

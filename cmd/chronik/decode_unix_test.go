@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/internal/client/schemas"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/test/fakeregistry"
 	"chronik.dev/chronik/test/testenv"

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/lag"
-	"chronik.dev/chronik/internal/client/groupstate"
+	"chronik.dev/chronik/client/groupstate"
 	"chronik.dev/chronik/test/testenv"
 )
 

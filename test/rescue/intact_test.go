@@ -10,8 +10,8 @@ import (
 
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/client/health"
 	"chronik.dev/chronik/cmd/chronik/offline"
-	"chronik.dev/chronik/internal/client/health"
 )
 
 // This file tests what doctor says about a node whose files are intact. It needs no Java.

@@ -24,9 +24,9 @@ import (
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/recovery"
-	"chronik.dev/chronik/internal/client/settings"
-	"chronik.dev/chronik/internal/client/trashlist"
-	"chronik.dev/chronik/internal/client/txnstate"
+	"chronik.dev/chronik/client/settings"
+	"chronik.dev/chronik/client/trashlist"
+	"chronik.dev/chronik/client/txnstate"
 )
 
 // Source provides the data for a screen. Poll may be called concurrently and always returns a snapshot; on failure, its

@@ -20,12 +20,12 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/stats"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/health"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
-	"chronik.dev/chronik/internal/client/trashlist"
-	"chronik.dev/chronik/internal/client/txnstate"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/health"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
+	"chronik.dev/chronik/client/trashlist"
+	"chronik.dev/chronik/client/txnstate"
 	"chronik.dev/chronik/tui/live"
 )
 

@@ -14,12 +14,12 @@ import (
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/stats"
+	"chronik.dev/chronik/client/grouplag"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/health"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/txnstate"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/grouplag"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/health"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/txnstate"
 	"chronik.dev/chronik/internal/ident"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"

@@ -11,11 +11,11 @@ import (
 
 	"chronik.dev/chronik/broker/archive/archivereport"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )

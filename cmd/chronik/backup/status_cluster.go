@@ -15,10 +15,10 @@ import (
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )

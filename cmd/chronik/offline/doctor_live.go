@@ -8,9 +8,9 @@ import (
 
 	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/client/health"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/health"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/walinspect"
 	"chronik.dev/chronik/walinspect/kafkadoctor"

@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/security/dial"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/schemas"
 	"chronik.dev/chronik/walinspect"
 )
 

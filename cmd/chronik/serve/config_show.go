@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
 // shownKey is one setting in the output of `config show`.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/exit"
 )
 

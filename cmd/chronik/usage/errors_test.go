@@ -3,7 +3,7 @@ package usage
 import (
 	"testing"
 
-	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/client/kafkatext"
 )
 
 func TestSimilar(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/kafkatext"
 )
 
 // FormatFlag adds -o to a command that prints data.

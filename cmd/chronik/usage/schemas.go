@@ -9,8 +9,8 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/dial"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/schemas"
 	"chronik.dev/chronik/internal/vfs"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"chronik.dev/chronik/internal/client/dataloss"
+	"chronik.dev/chronik/client/dataloss"
 	"chronik.dev/chronik/test/sim/world"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"chronik.dev/chronik/internal/client/kafkatext"
+	"chronik.dev/chronik/client/kafkatext"
 )
 
 func TestQuotaWords(t *testing.T) {

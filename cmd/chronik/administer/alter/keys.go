@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/settings"
 )
 
 // CompleteTopicKeys offers the keys of topic settings. It needs no cluster.

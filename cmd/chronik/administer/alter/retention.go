@@ -4,11 +4,11 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/dataloss"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
 )
 
 // RetentionHelp describes ReviewSettings, for the help of the commands that use it.

@@ -6,12 +6,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/dataloss"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // resumption is the output of `cluster resume-deletion`.

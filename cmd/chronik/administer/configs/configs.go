@@ -10,12 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/cmd/chronik/administer/alter"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
 )
 
 // Command returns `chronik config` with its subcommands, including show.

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
 )
 
 // override is one row of `config list`.

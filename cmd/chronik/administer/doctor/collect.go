@@ -11,12 +11,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
 	"chronik.dev/chronik/cmd/chronik/bundle"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
 	"chronik.dev/chronik/tui/live"
 )
 

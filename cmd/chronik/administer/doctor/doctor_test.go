@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/health"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/health"
 )
 
 func TestGroupWarnings(t *testing.T) {

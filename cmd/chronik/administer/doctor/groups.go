@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/client/grouplag"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/grouplag"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/humanize"
 )
 

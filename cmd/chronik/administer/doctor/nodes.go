@@ -13,9 +13,9 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/client/health"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/health"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // concurrency limits the nodes or groups that are examined at a time.

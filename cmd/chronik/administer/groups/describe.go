@@ -8,12 +8,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/lag"
+	"chronik.dev/chronik/client/grouplag"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/grouplag"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 type describeOptions struct {

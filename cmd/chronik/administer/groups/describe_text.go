@@ -4,10 +4,10 @@ import (
 	"io"
 	"strconv"
 
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/kafkatext"
 	"chronik.dev/chronik/internal/humanize"
 )
 

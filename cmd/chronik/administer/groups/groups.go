@@ -14,12 +14,12 @@ import (
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/groupstate"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )

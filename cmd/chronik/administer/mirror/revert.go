@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/settings"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/settings"
 )
 
 // createTopic has the broker create a topic automatically, and waits until the topic exists or the timeout expires.

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"chronik.dev/chronik/internal/client/logread"
+	"chronik.dev/chronik/client/logread"
 )
 
 // quietPeriod is how long --until-end waits without a record before it checks whether any records remain.

@@ -3,7 +3,7 @@ package records
 import (
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/internal/client/logread"
+	"chronik.dev/chronik/client/logread"
 )
 
 // addFilterFlags adds the flags of `consume` that select records.

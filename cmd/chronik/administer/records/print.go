@@ -6,11 +6,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/recordtext"
+	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/logread"
-	"chronik.dev/chronik/internal/client/recordtext"
-	"chronik.dev/chronik/internal/client/schemas"
 )
 
 // enableDecoding implements --decode.

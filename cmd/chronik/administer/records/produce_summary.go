@@ -8,8 +8,8 @@ import (
 	"math"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/internal/client/recordtext"
-	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/client/recordtext"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/client/recordtext"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/recordtext"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/internal/client/logread"
+	"chronik.dev/chronik/client/logread"
 )
 
 // timestampCache holds record timestamps that the client library cannot represent. The library counts nanoseconds,

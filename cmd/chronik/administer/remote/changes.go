@@ -7,10 +7,10 @@ import (
 	"io"
 	"strings"
 
+	"chronik.dev/chronik/client/dataloss"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // ChangeTotals is the summary of a list of changes.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // completionTimeout limits how long shell completion waits for a cluster.

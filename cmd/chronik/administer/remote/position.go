@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // PositionHelp describes the syntax of a position, for help texts.

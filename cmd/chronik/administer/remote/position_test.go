@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/exit"
 )
 

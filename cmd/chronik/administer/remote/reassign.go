@@ -8,11 +8,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/reassign"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/reassign"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 const cancelKind = "partition-reassign-cancel"

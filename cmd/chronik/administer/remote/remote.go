@@ -12,11 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/security/dial"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/session"
 )
 
 // ClientOptions holds the connection flags of every command that talks to a cluster.

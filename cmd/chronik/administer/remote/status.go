@@ -5,9 +5,9 @@ import (
 	"io"
 	"slices"
 
+	"chronik.dev/chronik/client/health"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/health"
 )
 
 // WriteStatus writes a status for a human reader: the verdict, the problems, the advice and a table of the nodes.

@@ -12,11 +12,11 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/security/dial"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/adminapi"
 	"chronik.dev/chronik/cmd/chronik/contexts"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/tui/live"
 )

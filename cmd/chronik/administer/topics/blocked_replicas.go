@@ -10,8 +10,8 @@ import (
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/operation"
-	"chronik.dev/chronik/internal/client/health"
-	"chronik.dev/chronik/internal/client/session"
+	"chronik.dev/chronik/client/health"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/ident"
 )
 

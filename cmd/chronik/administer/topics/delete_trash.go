@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/dataloss"
+	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
-	"chronik.dev/chronik/internal/client/dataloss"
-	"chronik.dev/chronik/internal/client/session"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )

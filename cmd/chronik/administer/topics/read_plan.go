@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"regexp"
 
+	"chronik.dev/chronik/client/reassign"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
-	"chronik.dev/chronik/internal/client/reassign"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/textfile"
 	"chronik.dev/chronik/internal/vfs"

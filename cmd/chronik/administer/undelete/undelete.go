@@ -13,13 +13,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/trashlist"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/client/kafkatext"
-	"chronik.dev/chronik/internal/client/session"
-	"chronik.dev/chronik/internal/client/trashlist"
 	"chronik.dev/chronik/internal/humanize"
 )
 

@@ -1,0 +1,89 @@
+// Package grouplag explains the lag of a consumer group: the age of its unread records, when they and its offsets
+// expire, and the cause. `chronik group describe`, `doctor` and `top` use it.
+package grouplag
+
+import (
+	"time"
+
+	"chronik.dev/chronik/broker/lag"
+	"chronik.dev/chronik/client/groupstate"
+	"chronik.dev/chronik/client/session"
+)
+
+// Explain adds the age of the lag, the expiry of records and offsets, and the cause. What the cluster does not
+// report, for example for lack of permission, stays unknown. earlier may be nil.
+func Explain(s *session.Session, g *groupstate.Group, earlier *lag.Sample, now time.Time) {
+	AddUnread(s, g, earlier, now)
+	addOffsetsExpiry(s, g)
+	g.Cause = lag.Diagnose(SampleOf(g, now), earlier)
+	if g.Cause != nil {
+		g.Cause.Next = g.Cause.Next.In(s.Advice)
+	}
+}
+
+// AddUnread adds the first unread record of each partition, with its age and its expiry. earlier may be nil.
+func AddUnread(s *session.Session, g *groupstate.Group, earlier *lag.Sample, now time.Time) {
+	unread := findUnreadRecords(s, g)
+	oldest, allKnown := 0.0, g.UnknownPartitions == 0
+	for _, u := range unread {
+		if age, ok := lag.Age(u.timestamp, now); ok {
+			u.LagSeconds = new(age.Seconds())
+			oldest = max(oldest, age.Seconds())
+		}
+	}
+	for i := range g.Partitions {
+		p := &g.Partitions[i]
+		if p.FirstUnread != nil && *p.FirstUnread < 0 {
+			p.LagSeconds = new(0.0)
+		}
+		allKnown = allKnown && (p.End == nil || p.LagSeconds != nil)
+	}
+	if allKnown {
+		g.LagSeconds = &oldest
+	}
+	addRecordExpiry(s, g, unread, earlier, now)
+}
+
+// SampleOf returns a group in the form that package lag compares.
+func SampleOf(g *groupstate.Group, now time.Time) *lag.Sample {
+	sample := &lag.Sample{Time: now, Group: g.Group, State: g.State, Members: len(g.Members), Share: g.IsShare()}
+	if g.MembersUnknown {
+		sample.Members = 1 // the group is not empty
+	}
+	for i := range g.Partitions {
+		p := &g.Partitions[i]
+		position := lag.Partition{Topic: p.Topic, Partition: p.Partition, Unknown: p.Unknown, Committed: committed(p)}
+		if p.End == nil {
+			if p.Unknown {
+				sample.Partitions = append(sample.Partitions, position)
+			}
+			continue
+		}
+		position.End, position.LastStable, position.Lag = *p.End, *p.End, *p.Lag
+		if p.Stable != nil {
+			position.LastStable = *p.Stable
+		}
+		// If the log could not be read, a single offset may be a transaction marker.
+		position.FirstUnread = lag.FirstUnread(position.Committed, *p.Start, *p.End)
+		position.Waiting = *p.End-position.FirstUnread > 1
+		if p.FirstUnread != nil {
+			position.FirstUnread, position.Waiting = *p.FirstUnread, *p.FirstUnread >= 0
+		}
+		if p.LagSeconds != nil {
+			position.Age = time.Duration(*p.LagSeconds * float64(time.Second))
+		}
+		if p.Member != "" {
+			position.Member, position.Holder = p.Member, lag.Holder(p.Client, p.Host)
+		}
+		sample.Partitions = append(sample.Partitions, position)
+	}
+	return sample
+}
+
+// committed returns the committed offset, or -1 if there is none.
+func committed(p *groupstate.PartitionOffset) int64 {
+	if p.Committed == nil {
+		return -1
+	}
+	return *p.Committed
+}

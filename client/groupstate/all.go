@@ -1,0 +1,197 @@
+package groupstate
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/client/session"
+)
+
+// LogOffsets holds the start, end and last stable offsets of partitions.
+type LogOffsets struct{ Starts, Ends, Stable kadm.ListedOffsets }
+
+// ReadLogOffsets returns the offsets of all partitions of the topics.
+func ReadLogOffsets(s *session.Session, topics ...string) (logs LogOffsets, err error) {
+	logs.Starts, err = s.ListOffsets("read the start offsets", s.Admin.ListStartOffsets, topics...)
+	if err != nil {
+		return logs, err
+	}
+	logs.Ends, err = s.ListOffsets("read the end offsets", s.Admin.ListEndOffsets, topics...)
+	if err != nil {
+		return logs, err
+	}
+	logs.Stable, err = s.ListOffsets("read the last stable offsets", s.Admin.ListCommittedOffsets, topics...)
+	return logs, err
+}
+
+// maxIdleGroups is the number of groups without members that ListWatched returns.
+const maxIdleGroups = 2000
+
+// ListWatched is List for monitoring. If there are too many groups without members, it prefers those that their
+// coordinators watch, and counts the others as omitted. Apache Kafka does not say which groups were used recently, so
+// their names decide there.
+func ListWatched(s *session.Session) (listed []Listed, omitted int, err error) {
+	listed, err = List(s)
+	var alive, idle []Listed
+	coordinators := map[int32]bool{}
+	for _, g := range listed {
+		if g.State == "Empty" {
+			idle, coordinators[g.Coordinator] = append(idle, g), true
+		} else {
+			alive = append(alive, g)
+		}
+	}
+	if len(idle) <= MaxExplainedIdleGroups {
+		return listed, 0, err
+	}
+	// A failure only leaves the groups of that node in the order of their names.
+	watched, _ := session.OperateOnEach[operation.GroupNames](s, "list the watched groups",
+		slices.Collect(maps.Keys(coordinators)), operation.WatchedGroups, struct{}{})
+	priority := map[string]int{}
+	for _, names := range watched {
+		for i, name := range names.Groups {
+			priority[name] = math.MaxInt - i
+		}
+	}
+	slices.SortStableFunc(idle, func(a, b Listed) int { return cmp.Compare(priority[b.Group], priority[a.Group]) })
+	kept := min(len(idle), maxIdleGroups)
+	return append(alive, idle[:kept]...), len(idle) - kept, err
+}
+
+// MaxExplainedIdleGroups is the number of groups without members for which a command makes separate requests.
+const MaxExplainedIdleGroups = 50
+
+// DescribeAll is Describe for the listed groups, with a few requests to each coordinator. It calls readLogs with their
+// topics after it has read the committed offsets, so that none of them seems to be past the end of its log. If it
+// cannot describe some groups, it returns the others together with the first error.
+func DescribeAll(s *session.Session, listed []Listed, readLogs func(topics []string) LogOffsets) ([]*Group, error) {
+	byType := map[string][]string{}
+	var committing []string
+	for _, l := range listed {
+		byType[l.Type] = append(byType[l.Type], l.Group)
+		if CommitsOffsets(l.Type) {
+			committing = append(committing, l.Group)
+		}
+	}
+	described, failure := describeAllMembers(s, byType)
+	var commits kadm.FetchOffsetsResponses
+	if len(committing) > 0 {
+		commits = s.Admin.FetchManyOffsets(s.Ctx, committing...)
+	}
+	for _, l := range listed {
+		if l.Type != "classic" && l.Type != "consumer" {
+			described[l.Group] = otherGroup(s, l)
+		}
+	}
+	var topics []string
+	for name, g := range described {
+		topics = append(topics, g.topics(commits[name].Fetched)...)
+		topics = slices.AppendSeq(topics, maps.Keys(g.starts))
+	}
+	slices.Sort(topics)
+	logs := readLogs(slices.Compact(topics))
+	var all []*Group
+	for _, l := range listed {
+		g := described[l.Group]
+		failure = cmp.Or(failure, commits[l.Group].Err)
+		if g != nil && commits[l.Group].Err == nil {
+			g.scope = s.Advice
+			positions := commits[l.Group].Fetched
+			if g.IsShare() {
+				positions, failure = g.starts, cmp.Or(failure, g.offsetsErr)
+			}
+			g.addOffsets(positions, logs)
+			all = append(all, g)
+		}
+	}
+	if failure != nil {
+		return all, s.RequestError("describe all groups", failure)
+	}
+	return all, nil
+}
+
+// NewDescriber returns Describe for a command that visits the listed groups in order. It reads them in advance, several
+// hundred at a time. A group that fails there is described by itself, which gives the precise error.
+func NewDescriber(s *session.Session, listed []Listed) func(name string) (*Group, error) {
+	const groupsAtOnce = 500
+	ready := map[string]*Group{}
+	return func(name string) (*Group, error) {
+		if len(listed) > MaxExplainedIdleGroups && listed[0].Group == name {
+			chunk := listed[:min(len(listed), groupsAtOnce)]
+			listed = listed[len(chunk):]
+			s.RenewTimeout()
+			var logsErr error
+			groups, err := DescribeAll(s, chunk, func(topics []string) (logs LogOffsets) {
+				if len(topics) > 0 {
+					logs, logsErr = ReadLogOffsets(s, topics...)
+				}
+				return logs
+			})
+			clear(ready)
+			for _, g := range groups {
+				if err == nil && logsErr == nil {
+					ready[g.Group] = g
+				}
+			}
+		}
+		if g := ready[name]; g != nil {
+			return g, nil
+		}
+		return Describe(s, name)
+	}
+}
+
+// ListNamed returns the input of NewDescriber for the given names, in their order. Nothing is listed for a few names.
+func ListNamed(s *session.Session, names []string) (named []Listed) {
+	if len(names) <= MaxExplainedIdleGroups {
+		return nil
+	}
+	all, _ := List(s) // Describe reports the error for a group that is missing here
+	byName := map[string]Listed{}
+	for _, g := range all {
+		byName[g.Group] = g
+	}
+	for _, name := range names {
+		if g, ok := byName[name]; ok {
+			named = append(named, g)
+		}
+	}
+	return named
+}
+
+// describeAllMembers describes the classic and the consumer groups. It omits those that were deleted in the meantime.
+func describeAllMembers(s *session.Session, byType map[string][]string) (all map[string]*Group, failure error) {
+	all = map[string]*Group{}
+	if names := byType["classic"]; len(names) > 0 {
+		described, err := s.Admin.DescribeGroups(s.Ctx, names...)
+		failure = err
+		for name, d := range described {
+			if isGroupMissing(d.State, d.Err) {
+				continue
+			}
+			failure = cmp.Or(failure, d.Err)
+			if d.Err == nil {
+				all[name] = classicGroup(d)
+			}
+		}
+	}
+	if names := byType["consumer"]; len(names) > 0 {
+		described, err := s.Admin.DescribeConsumerGroups(s.Ctx, names...)
+		failure = cmp.Or(failure, err)
+		for name, d := range described {
+			if isGroupMissing(d.State, d.Err) {
+				continue
+			}
+			failure = cmp.Or(failure, d.Err)
+			if d.Err == nil {
+				all[name] = consumerProtocolGroup(d)
+			}
+		}
+	}
+	return all, failure
+}

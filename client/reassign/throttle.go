@@ -1,0 +1,189 @@
+package reassign
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/client/kafkatext"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/ident"
+)
+
+// Rate is the value of --throttle, in bytes per second. 0 means that the flag was not given.
+type Rate int64
+
+// Set parses a rate. With Type and String, it lets a Rate be the value of a flag.
+func (r *Rate) Set(text string) error {
+	rate, err := kafkatext.ParseRate(text, "B/s")
+	if err != nil || rate < 1 || rate >= math.MaxInt64 {
+		return exit.Usagef("use a rate of at least one byte per second, for example 10MiB/s")
+	}
+	*r = Rate(rate)
+	return nil
+}
+
+// Type names the kind of value in the help of a flag.
+func (*Rate) Type() string { return "rate" }
+
+func (r *Rate) String() string {
+	if *r == 0 {
+		return ""
+	}
+	return kafkatext.FormatRate(float64(*r), "B/s")
+}
+
+// throttle is the settings that throttle a plan, as kafka-reassign-partitions sets them.
+type throttle struct {
+	rate    Rate
+	topics  map[string]settings
+	nodes   []int32 // the nodes that get the rate
+	running []int32 // all running nodes of the cluster
+}
+
+// planThrottle returns the throttle for the partitions of a plan that get new replicas. A topic has one list of
+// throttled replicas, so the list also covers the topic's other reassignments in progress.
+func planThrottle(st *State, plan Plan, rate Rate) throttle {
+	th := throttle{rate: rate, topics: map[string]settings{}, running: st.Brokers.NodeIDs()}
+	adding := map[ident.PartitionName][]int32{}
+	for p, m := range st.Moves {
+		adding[p] = m.Adding
+	}
+	for _, a := range plan.Partitions {
+		original := st.original(a.name())
+		// The cluster rejects the reassignment of a partition that does not exist.
+		if adding[a.name()] = without(a.Replicas, original); len(adding[a.name()]) > 0 && len(original) > 0 {
+			th.topics[a.Topic] = nil
+		}
+	}
+	for topic := range th.topics {
+		var leaders, followers []string
+		for _, number := range slices.Sorted(maps.Keys(st.Topics[topic].Partitions)) {
+			p := ident.PartitionName{Topic: topic, Partition: number}
+			if len(adding[p]) == 0 {
+				continue
+			}
+			// Any of the current replicas may become the leader while the new ones catch up.
+			for _, n := range st.original(p) {
+				leaders, th.nodes = append(leaders, fmt.Sprintf("%d:%d", number, n)), append(th.nodes, n)
+			}
+			for _, n := range adding[p] {
+				followers, th.nodes = append(followers, fmt.Sprintf("%d:%d", number, n)), append(th.nodes, n)
+			}
+		}
+		th.topics[topic] = settings{
+			config.LeaderThrottledReplicas:   strings.Join(leaders, ","),
+			config.FollowerThrottledReplicas: strings.Join(followers, ","),
+		}
+	}
+	slices.Sort(th.nodes)
+	th.nodes = slices.Compact(th.nodes)
+	return th
+}
+
+// validate checks that the nodes accept the throttle. During a rolling upgrade, some of them may not enforce one.
+func (th throttle) validate(s *session.Session) error {
+	return setRates(s, th.running, th.nodes, th.rate, true)
+}
+
+// set writes the settings of the throttle.
+func (th throttle) set(s *session.Session) error {
+	// The lists come first, because the controller removes the rates while no topic is throttled.
+	if err := alterTopics(s, th.validatedNode(s), th.topics); err != nil {
+		return err
+	}
+	return setRates(s, th.running, th.nodes, th.rate, false)
+}
+
+// validatedNode returns a node that validate has asked, or any node if all nodes of the throttle are down.
+func (th throttle) validatedNode(s *session.Session) kmsg.Requestor {
+	for _, node := range th.nodes {
+		if slices.Contains(th.running, node) {
+			return s.Client.Broker(int(node))
+		}
+	}
+	return s.Client
+}
+
+// setRates sets both rates of the nodes, or removes them if rate is 0. It skips a node that is down if the cluster
+// rejects the change.
+func setRates(s *session.Session, running, nodes []int32, rate Rate, validateOnly bool) error {
+	value := ""
+	if rate > 0 {
+		value = strconv.FormatInt(int64(rate), 10)
+	}
+	change := settings{config.LeaderThrottledRate: value, config.FollowerThrottledRate: value}
+	for _, node := range nodes {
+		if err := alterNode(s, running, node, change, validateOnly); err != nil && slices.Contains(running, node) {
+			return err
+		}
+	}
+	return nil
+}
+
+// requestAutoRemoval has the controller remove the throttle of each topic when its reassignments are over. It fails on
+// Apache Kafka, which does not have the setting.
+func (th throttle) requestAutoRemoval(s *session.Session) error {
+	changes := map[string]settings{}
+	for topic := range th.topics {
+		changes[topic] = settings{config.ThrottleAutoRemove: "true"}
+	}
+	return alterTopics(s, th.validatedNode(s), changes)
+}
+
+// throttledTopics returns the throttle settings of those of the topics that have any.
+func throttledTopics(s *session.Session, topics []string) (map[string]settings, error) {
+	return describeConfigs(s, kmsg.ConfigResourceTypeTopic, topics,
+		config.LeaderThrottledReplicas, config.FollowerThrottledReplicas, config.ThrottleAutoRemove)
+}
+
+// throttlesAllReplicas reports whether a topic has a wildcard throttle, which belongs to no particular reassignment.
+func (topic settings) throttlesAllReplicas() bool {
+	return topic[config.LeaderThrottledReplicas] == "*" || topic[config.FollowerThrottledReplicas] == "*"
+}
+
+// removeThrottles removes the throttles of the chosen topics, and returns the names of these topics. With the last
+// throttled topic, it removes the rates of the nodes too.
+func removeThrottles(s *session.Session, st *State, chosen func(topic string, values settings) bool) ([]string, error) {
+	throttled, err := throttledTopics(s, st.Topics.Names())
+	if err != nil {
+		return nil, err
+	}
+	changes := map[string]settings{}
+	for topic, values := range throttled {
+		if chosen(topic, values) {
+			changes[topic] = settings{}
+			for key := range values {
+				changes[topic][key] = ""
+			}
+		}
+	}
+	// The rates are removed first, so that the command can be repeated after a failure.
+	if running := st.Brokers.NodeIDs(); len(changes) > 0 && len(changes) == len(throttled) {
+		nodes := slices.Concat(running, without(registeredNodes(s), running))
+		if err := setRates(s, running, nodes, 0, false); err != nil {
+			return nil, err
+		}
+	}
+	return slices.Sorted(maps.Keys(changes)), alterTopics(s, s.Client, changes)
+}
+
+// ThrottledTopics returns the sorted names of the topics whose throttles Unthrottle would remove.
+func ThrottledTopics(s *session.Session) ([]string, error) {
+	st, err := ReadState(s)
+	if err != nil {
+		return nil, err
+	}
+	throttled, err := throttledTopics(s, st.Topics.Names())
+	if err != nil {
+		return nil, s.RequestError("read the throttles", err)
+	}
+	return slices.Sorted(maps.Keys(throttled)), nil
+}
