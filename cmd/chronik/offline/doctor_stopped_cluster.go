@@ -12,8 +12,8 @@ import (
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/clusterdoctor"
 	"chronik.dev/chronik/walinspect"
-	"chronik.dev/chronik/walinspect/clusterdoctor"
 )
 
 // selectsStoppedCluster reports whether the paths of doctor are those of a stopped cluster.

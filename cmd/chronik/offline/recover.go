@@ -19,10 +19,10 @@ import (
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
+	"chronik.dev/chronik/repair/clusterdoctor"
 	"chronik.dev/chronik/repair/kraftrebuild"
 	"chronik.dev/chronik/repair/quorum"
 	"chronik.dev/chronik/walinspect"
-	"chronik.dev/chronik/walinspect/clusterdoctor"
 	"chronik.dev/chronik/walinspect/kafkadoctor"
 )
 
