@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -213,7 +214,7 @@ func TestPaths(t *testing.T) {
 	for _, p := range paths {
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
-			world.Run(t, 1, func(w *world.World) {
+			clitest.Run(t, 1, func(w *world.World) {
 				trial := &trial{World: w}
 				trial.after = readState(w, p.run(trial))
 				for _, k := range allKinds() {

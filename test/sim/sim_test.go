@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -29,7 +30,7 @@ func forEachSeed(parent *testing.T, run func(*simulation)) {
 			if parent.Failed() && flag.Lookup("test.failfast").Value.String() == "true" {
 				return
 			}
-			world.Run(t, seed, func(w *world.World) {
+			clitest.Run(t, seed, func(w *world.World) {
 				s := newSimulation(w)
 				run(s)
 				s.finish()

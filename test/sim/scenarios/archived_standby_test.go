@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/test/sim/world"
@@ -211,7 +212,7 @@ func TestArchiveOfATopicThatIsCopiedAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			world.Run(t, 1, func(w *world.World) {
+			clitest.Run(t, 1, func(w *world.World) {
 				s := startArchivedStandby(w, c.nodes)
 				before := s.plan(0)
 				s.rewriteSource()
@@ -243,7 +244,7 @@ func TestArchiveNamesWhatTheStandbyDoesNotCopy(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			t.Parallel()
-			world.Run(t, 1, func(w *world.World) { checkUnfollowed(startArchivedStandby(w, nodes)) })
+			clitest.Run(t, 1, func(w *world.World) { checkUnfollowed(startArchivedStandby(w, nodes)) })
 		})
 	}
 }
@@ -282,7 +283,7 @@ func checkUnfollowed(s *archivedStandby) {
 // The WAL and the checkpoint have both copies of each topic, and the first copies have had higher log starts.
 func TestFilesOfATopicThatIsCopiedAgain(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		s := startArchivedStandby(w, 1)
 		s.source.MustRun("topic delete-records torn --before 2 --yes")
 		s.awaitRecords("torn", "old")

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -44,7 +45,7 @@ func (c rawClient) isServed() bool {
 // TestConnectionLeak lets one application use up the connections of a node.
 func TestConnectionLeak(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w, "max.connections=100")
 		var leaked []rawClient
 		for i := range 110 {
@@ -76,7 +77,7 @@ func TestConnectionLeak(t *testing.T) {
 
 func TestStalledConsumersAreNamed(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w)
 		c.MustRun("topic create t")
 		producer := c.Client(kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -103,7 +104,7 @@ func TestStalledConsumersAreNamed(t *testing.T) {
 
 func TestDiscardingQueueIsAProblem(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w)
 		c.MustRun("topic create t")
 		c.MustRun("config set group invoicing share.auto.offset.reset=earliest")

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/harness/careless"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -25,7 +26,7 @@ func TestCarelessClient(t *testing.T) {
 	} {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
-			world.Run(t, 1, func(w *world.World) { testCarelessClient(w, state, code) })
+			clitest.Run(t, 1, func(w *world.World) { testCarelessClient(w, state, code) })
 		})
 	}
 }
@@ -114,7 +115,7 @@ func countRecords(w *world.World, c *world.Cluster) (sum int64) {
 // TestCommandsOnManyGroups gives the commands less time than a round trip for each group would take.
 func TestCommandsOnManyGroups(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w)
 		c.MustRun("topic create t")
 		app, err := careless.New(w.Context(), c.Client(), "t")

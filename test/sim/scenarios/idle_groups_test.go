@@ -8,13 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
 // TestAbandonedGroupsHideNothing lets an application die before more groups are abandoned than the tools measure.
 func TestAbandonedGroupsHideNothing(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w)
 		c.MustRun("topic create kept")
 		c.MustRun("topic create expiring")

@@ -6,12 +6,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
 func TestMigrationFromSourceThatListsNoAccess(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		_, address := startEditedSource(w, func(_ kmsg.Request, response kmsg.Response) {
 			switch r := response.(type) {
 			case *kmsg.DescribeACLsResponse:

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -29,7 +30,7 @@ type migrationSide struct {
 // migrate runs a scenario with a target of the given size. Everybody may use what has no ACL.
 func migrate(t *testing.T, size int, scenario func(*migration)) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		settings := []string{
 			"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 			"allow.everyone.if.no.acl.found=true",

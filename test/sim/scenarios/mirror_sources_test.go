@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -50,7 +51,7 @@ const verifiedEqual = "1 equal, 0 different, 0 unknown"
 // TestMirrorCopiesBatchesWithoutEpoch serves batches as the cleaner of Apache Kafka 4 writes them for old messages.
 func TestMirrorCopiesBatchesWithoutEpoch(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		removeEpochs := func(_ *kmsg.FetchRequest, p *kmsg.FetchResponseTopicPartition) {
 			_ = batch.Each(p.RecordBatches, func(_ batch.Header, raw []byte) error {
 				batch.SetLeaderEpoch(raw, -1)
@@ -80,7 +81,7 @@ func TestMirrorCopiesBatchesWithoutEpoch(t *testing.T) {
 // TestMirrorWaitsForRemoteStorage cancels a read when the wait of its fetch ends, as Apache Kafka 3.7 does.
 func TestMirrorWaitsForRemoteStorage(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		var readMillis atomic.Int32
 		readSlowly := func(req *kmsg.FetchRequest, p *kmsg.FetchResponseTopicPartition) {
 			needed := readMillis.Load()
@@ -110,7 +111,7 @@ func TestMirrorWaitsForRemoteStorage(t *testing.T) {
 // TestMirrorWaitsForQuota withholds responses with a throttle time that exceeds the timeout of a request.
 func TestMirrorWaitsForQuota(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		var toWithhold atomic.Int32
 		source, address := startEditedSource(w, func(_ kmsg.Request, resp kmsg.Response) {
 			fetched, ok := resp.(*kmsg.FetchResponse)
@@ -143,7 +144,7 @@ func TestMirrorWaitsForQuota(t *testing.T) {
 // TestMirrorEstimatesRemoteRecords reports 99 of 100 records as being only in remote storage.
 func TestMirrorEstimatesRemoteRecords(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		var listError atomic.Int32
 		source, address := startEditedSource(w, func(req kmsg.Request, resp kmsg.Response) {
 			switch resp := resp.(type) {
@@ -178,7 +179,7 @@ func TestMirrorEstimatesRemoteRecords(t *testing.T) {
 // TestWriteBackSurvivesRecompression restarts a node whose last batch the source has stored with another codec.
 func TestWriteBackSurvivesRecompression(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		source := startNode(w)
 		source.MustRun("topic create orders --partitions 1 --set compression.type=gzip")
 		produceKilobytes(w, source, 20)

@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -46,7 +47,7 @@ func (c *restoredCluster) idle() (oldest uint64) {
 // with the offset of its group.
 func TestChainOfRestores(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, testChainOfRestores)
+	clitest.Run(t, 1, testChainOfRestores)
 }
 
 func testChainOfRestores(w *world.World) {

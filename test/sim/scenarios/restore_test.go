@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -76,7 +77,7 @@ func (c *restoredCluster) check(topic, want string) {
 // The clients outlive the cluster, and have seen more than the point to which it is restored.
 func TestClientsOutliveARestore(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, testClientsOutliveARestore)
+	clitest.Run(t, 1, testClientsOutliveARestore)
 }
 
 func testClientsOutliveARestore(w *world.World) {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/client/dataloss"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
@@ -22,7 +23,7 @@ var quickRetention = []string{"log.retention.check.interval.ms=1000", "chronik.c
 // the announced loss with what the node then deletes.
 func TestRetentionLossIsAnUpperBound(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, testRetentionLossIsAnUpperBound)
+	clitest.Run(t, 1, testRetentionLossIsAnUpperBound)
 }
 
 func testRetentionLossIsAnUpperBound(w *world.World) {
@@ -104,7 +105,7 @@ func produceUnordered(w *world.World, client *kgo.Client) (topics []string, expi
 // TestFutureTimestamps blocks retention with a record from the future, and follows the advice.
 func TestFutureTimestamps(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		c := startNode(w, quickRetention...)
 		c.MustRun("topic create orders --set message.timestamp.after.max.ms=9223372036854775807")
 		record := &kgo.Record{Topic: "orders", Value: []byte("v"), Timestamp: time.Now().AddDate(1, 0, 0)}

@@ -14,6 +14,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -43,7 +44,7 @@ func TestTranscripts(t *testing.T) {
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			t.Parallel()
-			world.Run(t, 1, func(w *world.World) {
+			clitest.Run(t, 1, func(w *world.World) {
 				s := &transcript{world: w}
 				testscript.RunT(inlineT{w.T}, testscript.Params{
 					Files: []string{file}, Setup: s.copyFiles,

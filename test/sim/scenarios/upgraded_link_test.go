@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/broker/operation"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/sim/world"
@@ -240,7 +241,7 @@ func TestUpgradedLinkContinues(t *testing.T) {
 		for _, finalize := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ",finalize=", finalize), func(t *testing.T) {
 				t.Parallel()
-				world.Run(t, 1, func(w *world.World) {
+				clitest.Run(t, 1, func(w *world.World) {
 					l := startUpgradedLink(w, name)
 					if finalize {
 						l.source.MustRun("cluster finalize")
@@ -258,7 +259,7 @@ func TestUpgradedLinkContinues(t *testing.T) {
 // of the second ones. Only in aligned does a batch begin there.
 func TestUpgradeRepairsAMixedArchive(t *testing.T) {
 	t.Parallel()
-	world.Run(t, 1, func(w *world.World) {
+	clitest.Run(t, 1, func(w *world.World) {
 		type points struct{ First, Last uint64 }
 		type verification struct {
 			Points       points

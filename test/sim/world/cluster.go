@@ -40,14 +40,10 @@ func (w *World) NewCluster(size int, settings ...string) *Cluster {
 
 // AddMachine adds a machine with the next node ID. It does not start it.
 func (c *Cluster) AddMachine() *Machine {
-	w := c.world
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	c.lastNodeID++
-	m := &Machine{Number: len(w.machines) + 1, NodeID: c.lastNodeID, cluster: c}
-	m.root = fmt.Sprint("/node", m.Number)
-	m.Wipe()
-	w.machines = append(w.machines, m)
+	m := c.world.AddMachine()
+	m.NodeID = c.lastNodeID
+	m.cluster = c
 	c.Machines = append(c.Machines, m)
 	return m
 }

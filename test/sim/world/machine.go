@@ -28,7 +28,8 @@ type Machine struct {
 	// Settings are further KEY=VALUE pairs for this node alone.
 	Settings []string
 
-	cluster *Cluster
+	world   *World
+	cluster *Cluster // nil if the machine was not added to one
 	root    string   // the mount point of the disk
 	process *Process // the latest; nil before the first startup
 	isReady atomic.Bool
@@ -37,6 +38,17 @@ type Machine struct {
 	trap          atomic.Pointer[func()] // runs inside the next write to the disk
 	rejectsWrites atomic.Bool
 	clockOffset   atomic.Int64
+}
+
+// AddMachine adds a machine with an empty disk.
+func (w *World) AddMachine() *Machine {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	m := &Machine{Number: len(w.machines) + 1, world: w}
+	m.root = fmt.Sprint("/node", m.Number)
+	m.Wipe()
+	w.machines = append(w.machines, m)
+	return m
 }
 
 // MachineOf returns the machine whose disk has a path, or nil.
@@ -56,6 +68,13 @@ func (m *Machine) hostNumber() byte {
 		return clientHost
 	}
 	return byte(m.Number)
+}
+
+func (m *Machine) now() time.Time {
+	if m == nil {
+		return time.Now()
+	}
+	return time.Now().Add(time.Duration(m.clockOffset.Load()))
 }
 
 // Address returns HOST:PORT for a port of the machine.
@@ -80,7 +99,7 @@ func (m *Machine) SetDisk(disk *vfstest.Mem) {
 // Wipe gives the machine an empty disk.
 func (m *Machine) Wipe() {
 	disk := vfstest.NewMem(uint64(m.Number))
-	m.cluster.world.Must(errors.Join(disk.Mkdir(m.root), disk.SyncFS("/")))
+	m.world.Must(errors.Join(disk.Mkdir(m.root), disk.SyncFS("/")))
 	m.SetDisk(disk)
 }
 
@@ -89,7 +108,7 @@ func (m *Machine) FillDisk() {
 	const size = 1 << 40
 	m.Disk().SetLimit(size)
 	free, err := m.Disk().Free(m.root)
-	m.cluster.world.Must(err)
+	m.world.Must(err)
 	m.Disk().SetLimit(max(1, size-free))
 }
 
@@ -99,14 +118,32 @@ func (m *Machine) RejectWrites(reject bool) { m.rejectsWrites.Store(reject) }
 // SetClock sets how far the machine's wall clock is ahead.
 func (m *Machine) SetClock(offset time.Duration) { m.clockOffset.Store(int64(offset)) }
 
+// PowerOn powers the machine on, and returns a new process in which the caller runs a node.
+func (m *Machine) PowerOn() *Process {
+	m.setOff(false)
+	m.isReady.Store(false)
+	m.process = m.world.newProcess(m)
+	return m.process
+}
+
+// PowerOff ends the machine's process, and leaves its disk as it is. The other ends of its connections notice nothing.
+func (m *Machine) PowerOff() {
+	m.setOff(true)
+	m.process.Kill()
+}
+
+func (m *Machine) setOff(isOff bool) {
+	n := m.world.network
+	n.change(func() { n.isOff[m.Number] = isOff })
+}
+
 // Start powers the machine on and runs `chronik serve` with further flags, unless the node is running.
 func (m *Machine) Start(flags ...string) {
 	if m.IsRunning() {
 		return
 	}
-	w := m.cluster.world
+	w := m.world
 	w.Tracef("start node%d %s", m.Number, strings.Join(flags, " "))
-	w.network.change(func() { w.network.isOff[m.Number] = false })
 	args := []string{
 		"serve", "--data-dir", m.DataDir(), "--node-id", strconv.Itoa(m.NodeID), "--listen", m.Address(KafkaPort),
 		"--peer-listen", m.Address(PeerPort), "--admin-listen", m.Address(AdminPort),
@@ -117,8 +154,7 @@ func (m *Machine) Start(flags ...string) {
 	for _, setting := range slices.Concat(m.cluster.Settings, m.Settings) {
 		args = append(args, "--set", setting)
 	}
-	m.isReady.Store(false)
-	m.process = w.newProcess(m.hostNumber())
+	m.PowerOn()
 	m.process.stderr.keepBytes = 64 << 10
 	m.process.stderr.observe = func(line []byte) {
 		if bytes.HasPrefix(line, []byte("ready: ")) {
@@ -126,9 +162,7 @@ func (m *Machine) Start(flags ...string) {
 		}
 		fmt.Fprintf(w.log, "node%d %s", m.Number, line)
 	}
-	h := m.process.host()
-	h.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
-	m.process.start(h, append(args, flags...), "")
+	m.process.start(append(args, flags...), "")
 }
 
 // IsRunning reports whether the node's process exists.
@@ -160,8 +194,7 @@ func (w *World) CutPower(machines ...*Machine) {
 	rng := rand.New(rand.NewPCG(w.Rand.Uint64(), 0))
 	modes := []vfstest.Mode{vfstest.None, vfstest.Random, vfstest.Prefix, vfstest.ByFile}
 	strike(machines, func(m *Machine) {
-		w.network.change(func() { w.network.isOff[m.Number] = true })
-		m.process.Kill()
+		m.PowerOff()
 		m.Disk().PowerOff()
 		m.SetDisk(m.Disk().CrashMode(rng, modes[rng.IntN(len(modes))]))
 	})

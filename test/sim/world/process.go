@@ -3,6 +3,7 @@ package world
 import (
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"regexp"
 	"slices"
@@ -11,13 +12,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chronik.dev/chronik/cmd/chronik/cli"
 	"chronik.dev/chronik/internal/host"
 )
+
+// Program is the main function of chronik. It returns the exit code.
+type Program func(ctx context.Context, h host.Host, args []string, stdin io.Reader, stdout, stderr io.Writer) int
+
+// Install sets the program that Machine.Start, Start and Exec run.
+func (w *World) Install(p Program) { w.program = p }
 
 // Process is one run of chronik. Goroutines cannot be killed, so a process dies by losing its files and connections.
 type Process struct {
 	world      *World
+	machine    *Machine // nil for the machine of the clients
 	hostNumber byte
 	isDead     atomic.Bool
 	// effectsLeft is the number of writes to disks and sockets after which the process is killed, if it is positive.
@@ -52,27 +59,31 @@ func (r Result) Err() error {
 	return fmt.Errorf("exit code %d:\n%s", r.Code, r.Output())
 }
 
-func (w *World) newProcess(hostNumber byte) *Process {
-	return &Process{world: w, hostNumber: hostNumber, exited: make(chan struct{}), locks: map[*fileLock]bool{}}
+func (w *World) newProcess(m *Machine) *Process {
+	return &Process{
+		world: w, machine: m, hostNumber: m.hostNumber(), terminate: func() {}, exited: make(chan struct{}),
+		locks: map[*fileLock]bool{},
+	}
 }
 
-func (p *Process) host() host.Host {
+// Host returns the machine as the process sees it.
+func (p *Process) Host() host.Host {
 	return host.Host{
 		Memory:     func() int64 { return 1 << 30 },
 		FS:         fileTree{p},
 		Dial:       p.dial,
 		Listen:     p.listen,
 		Hostname:   func() (string, error) { return addressOf(p.hostNumber, 0).IP.String(), nil },
-		Now:        time.Now,
+		Now:        p.machine.now,
 		NotifyStop: context.WithCancel,
 		ReviseDisk: host.OS().ReviseDisk,
 	}
 }
 
-func (p *Process) start(h host.Host, args []string, stdin string) {
+func (p *Process) start(args []string, stdin string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	p.terminate = cancel
-	go func() { p.exit(cli.Run(ctx, h, args, strings.NewReader(stdin), &p.stdout, &p.stderr)) }()
+	go func() { p.exit(p.world.program(ctx, p.Host(), args, strings.NewReader(stdin), &p.stdout, &p.stderr)) }()
 }
 
 // exit releases what the kernel releases at the end of a process. Only the first call has an effect.
@@ -133,9 +144,9 @@ type Command struct {
 // Start starts a command.
 func (w *World) Start(c Command) *Process {
 	w.Tracef("$ %s", c.Line)
-	p := w.newProcess(clientHost)
+	p := w.newProcess(nil)
 	p.effectsLeft.Store(int64(c.KillAfter))
-	p.start(p.host(), splitWords(strings.TrimPrefix(c.Line, "chronik ")), c.Stdin)
+	p.start(splitWords(strings.TrimPrefix(c.Line, "chronik ")), c.Stdin)
 	return p
 }
 

@@ -19,7 +19,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
@@ -65,10 +64,8 @@ func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 				}
 			}
 		}()
-		defer func() {
-			if cause := recover(); cause != nil {
-				t.Errorf("panic: %v\n%s", cause, debug.Stack())
-			}
+		// This is the first cleanup, so it runs after those of the test, which may still fail it.
+		t.Cleanup(func() {
 			code := 0
 			if t.Failed() {
 				code = 1
@@ -76,6 +73,11 @@ func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 			}
 			result <- code
 			<-result // blocks until the process exits
+		})
+		defer func() {
+			if cause := recover(); cause != nil {
+				t.Errorf("panic: %v\n%s", cause, debug.Stack())
+			}
 		}()
 		simulate(w)
 	})
@@ -134,8 +136,7 @@ func runChild(t *testing.T) {
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		return strings.HasPrefix(variable, "CHRONIKD_") || strings.HasPrefix(variable, "KAFKA_")
 	})
-	cmd.Env = append(cmd.Env, childVariable+"=1", "GOMAXPROCS=1", "GOGC=200", "TZ=UTC",
-		usage.EnvContextsFile+"="+filepath.Join(t.TempDir(), "contexts.yaml"))
+	cmd.Env = append(cmd.Env, childVariable+"=1", "GOMAXPROCS=1", "GOGC=200", "TZ=UTC")
 	out, err := cmd.CombinedOutput()
 	text, hasEnded := strings.CutSuffix(statusLine.ReplaceAllString(string(out), ""), endMarker)
 	if err != nil || !hasEnded {

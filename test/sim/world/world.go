@@ -1,9 +1,10 @@
 // Package world runs chronik's nodes, commands and real Kafka clients in virtual time, on simulated disks and a
-// simulated network. A node is the command `chronik serve`, so nothing of the product is replaced.
+// simulated network. With clitest.Run, a node is the command `chronik serve`, so nothing of the product is replaced.
+// Package brokertest runs nodes on the same machines without the command line.
 //
 //	func TestSomething(t *testing.T) {
 //		t.Parallel()
-//		world.Run(t, 1, func(w *world.World) {
+//		clitest.Run(t, 1, func(w *world.World) {
 //			c := w.NewCluster(3, world.SmallSettings...)
 //			c.Start()
 //			c.AwaitHealthy()
@@ -42,6 +43,7 @@ type World struct {
 	*testing.T
 	Rand *rand.Rand // for the test's own goroutine only
 
+	program Program // see Install
 	began   time.Time
 	network *network
 	clients *Process
@@ -78,7 +80,7 @@ func newWorld(t *testing.T, seed uint64, log io.Writer) *World {
 	w.archiveDisk.SetClock(time.Now)
 	w.Must(w.archiveDisk.Mkdir(ArchiveDir))
 	w.Must(vfs.MkdirAll(w.operatorDisk, os.TempDir()))
-	w.clients = w.newProcess(clientHost)
+	w.clients = w.newProcess(nil)
 	return w
 }
 
@@ -123,7 +125,7 @@ func Within(d time.Duration) context.Context {
 }
 
 // Host returns the machine of the clients, with the tree of all files.
-func (w *World) Host() host.Host { return w.clients.host() }
+func (w *World) Host() host.Host { return w.clients.Host() }
 
 // ClientOptions connect a franz-go client to the simulated network.
 func (w *World) ClientOptions() []kgo.Opt {
