@@ -26,6 +26,10 @@ var topLevelDirs = []string{
 	"walinspect",
 }
 
+// fixtures are the packages for tests that stand beside the product's. They have no layer, so the product cannot import
+// them.
+var fixtures = []string{"broker/brokertest", "cmd/chronik/cli/clitest"}
+
 // goPackage is the output of `go list -json` for one package, with import paths relative to the module.
 type goPackage struct {
 	ImportPath, Dir, Name, Doc string
@@ -104,7 +108,7 @@ func TestLayers(t *testing.T) {
 	layers := documentedLayers(t)
 	exists := map[string]bool{}
 	for _, p := range listPackages(t) {
-		if isUnder(p.ImportPath, "test", "bench") {
+		if isUnder(p.ImportPath, "test", "bench") || slices.Contains(fixtures, p.ImportPath) {
 			continue
 		}
 		layer, ok := layers[p.ImportPath]
@@ -179,7 +183,7 @@ func TestOfflineTools(t *testing.T) {
 // TestNoTestDoublesInBinary checks that no package of the product depends on a test double.
 func TestNoTestDoublesInBinary(t *testing.T) {
 	for _, p := range listPackages(t) {
-		if isUnder(p.ImportPath, "test", "bench") {
+		if isUnder(p.ImportPath, "test", "bench") || slices.Contains(fixtures, p.ImportPath) {
 			continue
 		}
 		for _, double := range []string{"internal/vfs/vfstest", "broker/archive/store/storetest"} {
