@@ -47,6 +47,9 @@ type cluster struct {
 	cut   map[[2]int32]bool // pairs of nodes that cannot connect
 	pipes map[*pipe]struct{}
 	limit int // bytes after which a stream breaks, or 0
+
+	delaysProposals bool // the controller sees an ISR change only when the test delivers it
+	delayed         []*delayedProposal
 }
 
 type node struct {
@@ -167,11 +170,9 @@ func (n *node) start() {
 	n.epoch.Store(0)
 	n.manager.Store(NewManager(Options{
 		NodeID: n.id, MaxLag: c.maxLag, MinISR: func(string) int { return c.minISR() },
-		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("on", n.id),
-		Open:   func(_ context.Context, to int32) (Stream, error) { return c.open(n.id, to) },
-		AlterPartitions: func(_ context.Context, a *metapb.AlterPartitions) (metadata.Result, error) {
-			return c.command(n, a), nil
-		},
+		Logger:          slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("on", n.id),
+		Open:            func(_ context.Context, to int32) (Stream, error) { return c.open(n.id, to) },
+		AlterPartitions: n.alterPartitions,
 		ElectLeaders: func(_ context.Context, e *metapb.ElectLeaders) (metadata.Result, error) {
 			return c.command(n, e), nil
 		},
