@@ -54,7 +54,7 @@ func (a *assessment) assessGroups() {
 		if len(g.Stranded) > 0 && !hasMoved {
 			unmoved = append(unmoved, name)
 		}
-		if hasMoved && len(g.Missing) == 0 {
+		if !g.isWaiting(link) {
 			g.Waiting = ""
 		}
 		a.status.GroupStates = append(a.status.GroupStates, operation.MirrorGroup{
@@ -78,6 +78,11 @@ func (a *assessment) assessGroups() {
 		a.note("these groups have not moved, and get no new records of the promoted topics on the source: %s",
 			humanize.FirstFew(unmoved, 10))
 	}
+}
+
+// isWaiting reports whether clients of the group wait here. The report may precede the group's move.
+func (g *groupReport) isWaiting(link *metadata.Link) bool {
+	return g.Waiting != "" && (!link.HasMoved(g.Name) || len(g.Missing) > 0)
 }
 
 // hasCommittedWithin reports whether a consumer that is no member has recently changed an offset on the source.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/ident"
@@ -63,7 +64,9 @@ type report struct {
 	OffsetsObstacle string
 	LeftOut         []string
 	Groups          []groupReport
-	Settings        *settingsOutcome // set by the active controller
+	// Wanted are the groups in which clients wait to join or commit. Unlike Groups, it needs no response of the source.
+	Wanted   []string         `json:",omitempty"`
+	Settings *settingsOutcome // set by the active controller
 
 	Positions   []position                      `json:",omitempty"`
 	Comparisons []operation.PartitionComparison `json:",omitempty"`
@@ -231,7 +234,7 @@ func (w *worker) awaitOffsets(ctx context.Context) {
 	}
 }
 
-// flushLimit is how long a promotion waits for the group offsets.
+// flushLimit is how long a promotion or a stop waits for the group offsets.
 const flushLimit = 4 * time.Second
 
 // positions returns how far the partitions are that this node serves as their leader.
@@ -284,6 +287,13 @@ func (m *Mirror) describe() report {
 		return r
 	}
 	r.BytesPerSecond, r.Settings = w.rate.perSecond(m.copiedBytes.Load(), now), w.settings.Load()
+	if image.Link != nil {
+		for name, clients := range m.gate.wantedGroups(image.Link) {
+			if clients.use != coordinator.ToRead {
+				r.Wanted = append(r.Wanted, name)
+			}
+		}
+	}
 	w.offsets.mu.Lock()
 	defer w.offsets.mu.Unlock()
 	if !w.offsets.copiedAt.IsZero() {

@@ -237,6 +237,7 @@ func (p *revertPlan) describeRest() []string {
 	if p.Topics != "" {
 		return append(notes, "the link continues; it copies a reverted topic again once that is deleted here")
 	}
+	notes = append(notes, describeWaitingGroups(findWaitingGroups(p.image.Link, p.reports))...)
 	var local, mirroring []string
 	for _, name := range slices.Sorted(maps.Keys(p.image.Topics)) {
 		if t := p.image.Topics[name]; t.Mirror == nil && !t.Internal {

@@ -34,6 +34,8 @@ func (m *Mirror) Stop(ctx context.Context, _ struct{}, apply bool) (operation.Mi
 		result.Notes = append(result.Notes, fmt.Sprintf("the source lacks the offsets that these groups have "+
 			"committed here, unless %s returns them: %s", revertStep.Quoted(), humanize.FirstFew(groups, 10)))
 	}
+	// This precedes the end of the write-back, after which the offsets of its topics are no longer copied.
+	m.copyLastOffsets(ctx, apply, &result)
 	if !apply {
 		result.Transactional = m.findTransactional(ctx, result.WriteBackEnds)
 		return result, nil
@@ -50,6 +52,75 @@ func (m *Mirror) Stop(ctx context.Context, _ struct{}, apply bool) (operation.Mi
 	}
 	m.Logger.Info("the mirror has stopped", "source", result.From)
 	return result, nil
+}
+
+// copyLastOffsets copies the group offsets once more, because a stopped link admits every group at the offsets that it
+// has here. It adds to the result which groups may still repeat records. A dry run only looks.
+func (m *Mirror) copyLastOffsets(ctx context.Context, apply bool, result *operation.MirrorStopped) {
+	if !needsSource(m.Meta.Image()) {
+		return
+	}
+	began := time.Now()
+	var reports []report
+	allowedAge := maxOffsetsAge
+	if apply {
+		reports = m.gather(ctx, request{Task: flushTask}, flushLimit+time.Second)
+		allowedAge = time.Since(began)
+	} else {
+		reports = m.gather(ctx, request{Task: statusTask}, time.Second)
+	}
+	image := m.Meta.Image()
+	if image.Link == nil {
+		return
+	}
+	result.WaitingGroups = findWaitingGroups(image.Link, reports)
+	result.Notes = append(result.Notes, describeWaitingGroups(result.WaitingGroups)...)
+	if reason := explainOldOffsets(image, reports, allowedAge); reason != "" {
+		result.OffsetsBehind = true
+		result.Notes = append(result.Notes, "a group that joins here while the link is stopped may repeat records "+
+			"that it has finished on the source, because "+reason)
+	}
+}
+
+// findWaitingGroups returns the sorted names of the groups whose clients the link keeps waiting.
+func findWaitingGroups(link *metadata.Link, reports []report) (names []string) {
+	for _, r := range reports {
+		names = append(names, r.Wanted...)
+		for _, g := range r.Groups {
+			if g.isWaiting(link) && link.SelectsGroup(g.Name) {
+				names = append(names, g.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// describeWaitingGroups returns the notes of a command that stops the link while groups wait.
+func describeWaitingGroups(names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{"these groups wait for the source, and a stopped link admits them at their last copied offsets, " +
+		"even if they still run there: " + humanize.FirstFew(names, 10)}
+}
+
+// explainOldOffsets says why some group offsets may be older than allowedAge, or returns "".
+func explainOldOffsets(image *metadata.Image, reports []report, allowedAge time.Duration) string {
+	if !hasAllCoordinators(image) {
+		return "some groups have no coordinator here"
+	}
+	for _, r := range reports {
+		switch {
+		case r.Failure != "":
+			return fmt.Sprintf("node %d does not report on the link: %s", r.Node, r.Failure)
+		case r.OffsetsAgeMS < 0 || r.OffsetsAgeMS > allowedAge.Milliseconds():
+			return describeOffsets(r.OffsetsAgeMS, r.OffsetsObstacle)
+		case len(r.LeftOut) > 0:
+			return "the group offsets are capped at the ends of " + humanize.FirstFew(r.LeftOut, 5)
+		}
+	}
+	return ""
 }
 
 // findTransactional returns those of the topics in which transactions are used.

@@ -295,4 +295,8 @@ type MirrorStopped struct {
 	Notes         []string `json:"notes,omitempty"`
 	// Transactional has, in a dry run, those of WriteBackEnds in which a transaction may be aborted on the source.
 	Transactional []string `json:"transactional,omitempty"`
+	// WaitingGroups have clients here that wait for the source. The stop admits them.
+	WaitingGroups []string `json:"waiting_groups,omitempty"`
+	// OffsetsBehind means that the last group offsets of the source may be missing here.
+	OffsetsBehind bool `json:"offsets_behind,omitempty"`
 }

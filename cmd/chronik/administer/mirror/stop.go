@@ -20,6 +20,9 @@ func newStopCommand(a *output.App) *cobra.Command {
 and their writes are no longer forwarded. 'chronik mirror start' resumes them, and 'chronik mirror
 promote --force' makes them writable.
 
+The group offsets are copied once more. Groups then join here at these offsets, and no longer wait until
+they have stopped on the source.
+
 Promoted topics stay writable. Their write-back ends, and a transaction that it has begun is aborted on
 the source. In that case the command asks for confirmation; without a terminal, pass --yes.`,
 		Example: `  chronik mirror stop --dry-run
