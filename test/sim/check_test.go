@@ -25,6 +25,9 @@ func (s *simulation) check() {
 // checkAtRest is like check, but leaves the producers stopped.
 func (s *simulation) checkAtRest() {
 	s.settle()
+	for _, g := range sorted(s.groups) {
+		s.wakeZombie(g, nil)
+	}
 	s.stopProducers(nil)
 	s.checkTopicFacts()
 	s.checkAccess()
@@ -175,7 +178,7 @@ func (s *simulation) checkWritable(t *topic) {
 	defer client.Close()
 	results := make(chan error, 1)
 	for partition := range int32(t.partitions.value) {
-		s.send(client, t, partition, nil, results)
+		s.send(client, t, &record{partition: partition}, results)
 		select {
 		case err := <-results:
 			s.require("a healthy cluster rejects a write to "+t.name, err)
@@ -213,21 +216,29 @@ func (s *simulation) checkRecords(t *topic, c *site) []stored {
 // checkGroups waits until the groups of a topic have received all its records.
 func (s *simulation) checkGroups(t *topic, content []stored) {
 	for _, g := range s.groupsOf(t) {
+		owed := content
 		judge := func() (err error) {
-			s.locked(func() { err = g.judge(&t.history, content) })
+			s.locked(func() { err = g.judge(&t.history, owed) })
 			return err
 		}
 		err := world.Retry(20*time.Second, judge)
-		// A group on the side that gets no records would use up the whole wait.
-		if err != nil && (g.site == t.home || !s.isExplained(g)) {
+		if err != nil {
+			owed = s.recordsOwed(g, content)
 			err = world.Retry(max(100*time.Second, 100*s.pace), judge)
 		}
-		if err != nil && !s.isExplained(g) {
+		if err != nil { // the link may have reported its problem only meanwhile
+			owed = s.recordsOwed(g, content)
+			err = judge()
+		}
+		if err == nil && g.output != nil {
+			err = world.Retry(100*time.Second, func() error { return s.checkOutput(g, content) })
+		}
+		if err != nil {
 			s.failf("%s group %s on %s %v", g.kind, g.name, t.name, err)
 		}
 		s.locked(func() {
 			if g.mayRepeat {
-				clear(g.confirmedAt)
+				g.forgetAll()
 				g.mayRepeat = false
 			}
 		})
@@ -243,6 +254,7 @@ func (s *simulation) read(t *topic, c *site) (content []stored) {
 	return content
 }
 
+// tryRead returns the committed records of a topic. With an error, it returns those that it could read.
 func tryRead(c *site, name string) (content []stored, err error) {
 	ctx := world.Within(requestTimeout)
 	client := c.Client(clientOptions...)
@@ -254,13 +266,13 @@ func tryRead(c *site, name string) (content []stored, err error) {
 		return nil, err
 	}
 	for _, p := range topics[name].Partitions.Sorted() {
-		records, err := readPartition(ctx, client.Broker(int(p.Leader)), topics[name].ID, starts[name][p.Partition])
-		if err != nil {
-			return nil, fmt.Errorf("partition %d: %w", p.Partition, err)
+		records, readErr := readPartition(ctx, client.Broker(int(p.Leader)), topics[name].ID, starts[name][p.Partition])
+		if readErr != nil && err == nil {
+			err = fmt.Errorf("partition %d: %w", p.Partition, readErr)
 		}
 		content = append(content, records...)
 	}
-	return content, nil
+	return content, err
 }
 
 // readPartition sends its own fetches, because a consumer cannot tell that it has reached the end of a compacted log.
@@ -276,7 +288,7 @@ func readPartition(ctx context.Context, leader *kgo.Broker, id [16]byte, start k
 		request.Topics = []kmsg.FetchRequestTopic{{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{wanted}}}
 		response, err := request.RequestWith(ctx, leader)
 		if err != nil {
-			return nil, err
+			return content, err
 		}
 		fetched, next := kgo.ProcessFetchPartition(
 			kgo.ProcessFetchPartitionOpts{Offset: wanted.FetchOffset, IsolationLevel: kgo.ReadCommitted()},
@@ -286,13 +298,13 @@ func readPartition(ctx context.Context, leader *kgo.Broker, id [16]byte, start k
 		}
 		switch {
 		case fetched.Err != nil:
-			return nil, fetched.Err
+			return content, fetched.Err
 		case fetched.LastStableOffset < fetched.HighWatermark:
-			return nil, fmt.Errorf("a transaction is open at offset %d", fetched.LastStableOffset)
+			return content, fmt.Errorf("a transaction is open at offset %d", fetched.LastStableOffset)
 		case next >= fetched.HighWatermark:
 			return content, nil
 		case next == wanted.FetchOffset:
-			return nil, fmt.Errorf("a fetch at offset %d of %d returns nothing", next, fetched.HighWatermark)
+			return content, fmt.Errorf("a fetch at offset %d of %d returns nothing", next, fetched.HighWatermark)
 		}
 		wanted.FetchOffset = next
 	}

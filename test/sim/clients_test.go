@@ -10,11 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/test/sim/world"
@@ -24,6 +21,12 @@ var clientActions = []action{
 	{"produce TOPIC", 2, (*simulation).addProducer},
 	{"transact TOPIC TOPIC", 1, (*simulation).addProducer},
 	{"consume TOPIC NEW-GROUP classic|consumer|share|assigned", 2, onTopic((*simulation).addGroup)},
+	{"join GROUP", 5, onGroup((*simulation).addMember)},
+	{"leave GROUP", 1, onGroup((*simulation).removeMember)},
+	{"crash GROUP", 4, onGroup((*simulation).crashMember)},
+	{"transform TOPIC NEW-GROUP classic|consumer", 1, onTopic((*simulation).addTransformer)},
+	{"zombie TRANSFORMER member|epoch|producer", 5, onGroup((*simulation).addZombie)},
+	{"wake ZOMBIE", 8, onGroup((*simulation).wakeZombie)},
 	{"careless producers|groups|transactional_ids", 2, (*simulation).addCarelessClient},
 	{"suspend GROUP", 2, onGroup(func(_ *simulation, g *group, _ arguments) { g.stop() })},
 	{"resume GROUP", 2, onGroup(func(s *simulation, g *group, _ arguments) { s.startGroup(g) })},
@@ -151,19 +154,21 @@ func serialOf(r *kgo.Record) int {
 	return serial
 }
 
-// send sends a record, and passes the result to a channel. txn is nil outside a transaction.
-func (s *simulation) send(client *kgo.Client, t *topic, partition int32, txn *write, results chan<- error) {
-	r := &record{
-		write: cmp.Or(txn, &write{}), key: strconv.Itoa(rand.N(12)), partition: partition, offset: -1,
-		sentAt: time.Now(),
-	}
-	own := r.write
+// send sends a record, and passes the result to a channel. The record needs only its partition, and inside a
+// transaction its write.
+func (s *simulation) send(client *kgo.Client, t *topic, r *record, results chan<- error) {
+	txn := r.write
+	own := cmp.Or(txn, &write{})
+	r.write = own
+	r.key = strconv.Itoa(rand.N(12))
+	r.offset = -1
+	r.sentAt = time.Now()
 	s.locked(func() {
 		s.serial++
 		r.serial = s.serial
 		t.records[r.serial] = r
 	})
-	message := &kgo.Record{Topic: t.name, Partition: partition, Key: []byte(r.key), Value: valueOf(r.serial)}
+	message := &kgo.Record{Topic: t.name, Partition: r.partition, Key: []byte(r.key), Value: valueOf(r.serial)}
 	client.Produce(context.Background(), message, func(_ *kgo.Record, err error) {
 		if err == nil {
 			s.locked(func() {
@@ -183,7 +188,7 @@ func (s *simulation) sendSome(client *kgo.Client, partitions map[*topic]int32, t
 	results := make(chan error, each*len(partitions))
 	for t, count := range partitions {
 		for range each {
-			s.send(client, t, rand.N(count), txn, results)
+			s.send(client, t, &record{write: txn, partition: rand.N(count)}, results)
 		}
 	}
 	for range cap(results) {
@@ -211,156 +216,16 @@ func (s *simulation) sendTransaction(client *kgo.Client, partitions map[*topic]i
 	case lot < 5:
 		return client.EndTransaction(world.Within(requestTimeout), kgo.TryAbort)
 	}
+	return s.commit(client, txn)
+}
+
+func (s *simulation) commit(client *kgo.Client, txn *write) error {
 	s.locked(func() { txn.decide(undecided) })
 	err := client.EndTransaction(world.Within(requestTimeout), kgo.TryCommit)
 	if err == nil {
 		s.locked(func() { txn.decide(committed) })
 	}
 	return err
-}
-
-// group consumes one topic, with one member at a time.
-type group struct {
-	application
-	progress
-	name  string
-	kind  string // classic, consumer, share or assigned
-	topic *topic
-	site  *site
-}
-
-func newGroup(name, kind string, t *topic, c *site) *group {
-	g := &group{name: name, kind: kind, topic: t, site: c}
-	g.deliveredAt = map[int]time.Time{}
-	g.confirmedAt = map[int]time.Time{}
-	return g
-}
-
-func (s *simulation) addGroup(t *topic, a arguments) {
-	g := newGroup(a[0], a[1], t, t.home)
-	if s.configureGroup(g) {
-		s.groups[g.name] = g
-		s.startGroup(g)
-	}
-}
-
-func (s *simulation) configureGroup(g *group) bool {
-	const settings = "share.auto.offset.reset=earliest share.isolation.level=read_committed"
-	return g.kind != "share" || s.change(g.site, "config set group %s %s", g.name, settings) == committed
-}
-
-func (s *simulation) startGroup(g *group) {
-	if !g.topic.exists.mayBe(true) {
-		return
-	}
-	options := s.optionsFor(g.site)
-	g.start(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, 20*s.pace+rand.N(60*s.pace))
-		defer cancel()
-		s.runMember(ctx, g, slices.Clip(options))
-	})
-}
-
-// runMember runs one member of a group until ctx ends.
-func (s *simulation) runMember(ctx context.Context, g *group, options []kgo.Opt) {
-	began := time.Now()
-	client, finish := joinGroup(ctx, g, options)
-	defer client.Close()
-	for finish != nil && pause(ctx, s.pace) {
-		records := client.PollFetches(ctx).Records()
-		s.locked(func() {
-			for _, r := range records {
-				if known := g.topic.records[serialOf(r)]; known == nil {
-					s.violatef("group %s received %.20q, which was never written to %s", g.name, r.Value, r.Topic)
-				} else if err := g.deliver(known, began); err != nil {
-					s.violatef("%s group %s %v", g.kind, g.name, err)
-				}
-			}
-		})
-		if len(records) == 0 {
-			continue
-		}
-		// A request that takes longer has been repeated, and its first attempt could overtake a later commit.
-		if finish(world.Within(5*time.Second), records) != nil {
-			s.locked(func() { g.mayRepeat = g.mayRepeat || g.kind == "assigned" })
-			return
-		}
-		s.locked(func() {
-			for _, r := range records {
-				g.confirmedAt[serialOf(r)] = time.Now()
-			}
-		})
-	}
-}
-
-// finishFunc commits or accepts records.
-type finishFunc func(context.Context, []*kgo.Record) error
-
-// joinGroup returns a member. Its finishFunc is nil if the member cannot start.
-func joinGroup(ctx context.Context, g *group, options []kgo.Opt) (*kgo.Client, finishFunc) {
-	atStart := kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())
-	switch g.kind {
-	case "share":
-		return joinShareGroup(g, options)
-	case "assigned":
-		client := newClient(append(options, atStart))
-		return client, assignPartitions(ctx, client, g)
-	case "consumer":
-		options = append(options, kgo.ServerSideBalancer())
-	}
-	client := newClient(append(options, atStart, kgo.ConsumerGroup(g.name), kgo.ConsumeTopics(g.topic.name),
-		kgo.DisableAutoCommit(), kgo.SessionTimeout(10*time.Second), kgo.RebalanceTimeout(10*time.Second)))
-	return client, func(ctx context.Context, records []*kgo.Record) error {
-		return client.CommitRecords(ctx, records...)
-	}
-}
-
-func joinShareGroup(g *group, options []kgo.Opt) (*kgo.Client, finishFunc) {
-	var hasFailed atomic.Bool
-	client := newClient(append(options, kgo.ShareGroup(g.name), kgo.ConsumeTopics(g.topic.name),
-		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
-			if slices.ContainsFunc(results, func(r kgo.ShareAckResult) bool { return r.Err != nil }) {
-				hasFailed.Store(true)
-			}
-		})))
-	return client, func(ctx context.Context, records []*kgo.Record) error {
-		for _, r := range records {
-			r.Ack(kgo.AckAccept)
-		}
-		if err := client.FlushAcks(ctx); err != nil || !hasFailed.Load() {
-			return err
-		}
-		return errors.New("an acknowledgement has failed")
-	}
-}
-
-// assignPartitions lets a client read from the group's offsets without joining the group.
-func assignPartitions(ctx context.Context, client *kgo.Client, g *group) finishFunc {
-	admin := kadm.NewClient(client)
-	// The topic comes first, because a group has no offsets in a topic that is about to be undeleted.
-	topics, listErr := admin.ListTopics(ctx, g.topic.name)
-	offsets, err := admin.FetchOffsets(ctx, g.name)
-	if errors.Is(err, kerr.GroupIDNotFound) {
-		err = nil
-	}
-	if errors.Join(err, offsets.Error(), listErr, topics.Error()) != nil {
-		return nil
-	}
-	from := map[int32]kgo.Offset{}
-	for partition := range topics[g.topic.name].Partitions {
-		from[partition] = kgo.NewOffset().AtStart()
-		if o, ok := offsets.Lookup(g.topic.name, partition); ok && o.At >= 0 {
-			from[partition] = kgo.NewOffset().At(o.At)
-		}
-	}
-	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{g.topic.name: from})
-	return func(ctx context.Context, records []*kgo.Record) error {
-		var next kadm.Offsets
-		for _, r := range records {
-			next.AddOffset(r.Topic, r.Partition, r.Offset+1, r.LeaderEpoch)
-		}
-		return admin.CommitAllOffsets(ctx, g.name, next)
-	}
 }
 
 // stopProducers stops the producers of a topic, or all if t is nil.

@@ -136,7 +136,7 @@ func (s *simulation) changeOffsets(g *group, format string, args ...any) outcome
 	g.stop()
 	o := s.change(g.site, format, args...)
 	if o != discarded {
-		clear(g.confirmedAt)
+		g.forgetAll()
 		g.rewoundAt = time.Time{}
 	}
 	g.mayRepeat = g.mayRepeat || o == undecided

@@ -16,7 +16,7 @@ import (
 // The mirror's steps need two clusters. The second one is the target.
 var mirrorActions = []action{
 	{"mirror-start .*|.*|t1 --forward-writes=false|--forward-writes", 8, (*simulation).startMirror},
-	{"mirror-stop", 3, func(s *simulation, _ arguments) { s.changeLink("mirror stop --yes") }},
+	{"mirror-stop", 3, func(s *simulation, _ arguments) { s.stopMirror() }},
 	{"promote .*|t1|t2 --write-back=1h|--write-back=1h|--write-back=40s|--force=false|--force", 10,
 		(*simulation).promote},
 	{"revert all|all|t1|t2", 6, (*simulation).revert},
@@ -36,7 +36,7 @@ type link struct {
 	Notes         []string
 }
 
-type linkProblem struct{ Kind, Text, Next, Topic string }
+type linkProblem struct{ Kind, Text, Next, Topic, Group string }
 
 func (l *link) stateOf(t *topic) string {
 	for _, listed := range l.TopicStates {
@@ -117,10 +117,40 @@ func (s *simulation) pointProducers(t *topic, c *site) {
 // changeLink runs a command of the mirror. After a failure, it ends the faults to learn what has happened.
 func (s *simulation) changeLink(format string, args ...any) outcome {
 	o := s.change(s.lastSite(), format, args...)
+	s.awaitLink()
+	return o
+}
+
+func (s *simulation) awaitLink() {
 	s.endFaults()
 	time.Sleep(5 * time.Second)
 	s.readLink()
-	return o
+}
+
+// stopResult is what `mirror stop` says about groups.
+type stopResult struct {
+	WaitingGroups []string `json:"waiting_groups"`
+	OffsetsBehind bool     `json:"offsets_behind"`
+}
+
+// stopMirror lets the groups on the target repeat records only if the command says that their offsets are behind, or
+// if it ends without a result.
+func (s *simulation) stopMirror() stopResult {
+	r := s.runChange(s.lastSite(), "mirror stop --yes -o json")
+	var document struct{ Data stopResult }
+	if r.Code == 0 {
+		s.Must(json.Unmarshal([]byte(r.Stdout), &document))
+	}
+	s.locked(func() {
+		for _, g := range s.groups {
+			if g.site == s.lastSite() && (document.Data.OffsetsBehind || outcomeOf(r) == undecided) {
+				g.mayRepeat = true
+				g.setBack = nil // the group may have joined before the command returned
+			}
+		}
+	})
+	s.awaitLink()
+	return document.Data
 }
 
 func (s *simulation) startMirror(a arguments) {
@@ -345,22 +375,43 @@ func (s *simulation) checkCopiedACLs() error {
 	return nil
 }
 
-// isExplained reports whether the operator has been told why a group does not get the records of the other side.
+// interruptions are the kinds of problems that say that the records of a topic no longer reach the other side.
+var interruptions = []string{"partition_stopped", "topic_not_copied", "not_written_back", "revert_unfinished"}
+
+// isExplained reports whether the operator has been told that the records of a group's topic do not reach its side.
 func (s *simulation) isExplained(g *group) bool {
-	if len(s.sites) == 1 {
+	if g.site == g.topic.home {
 		return false
 	}
 	s.readLink()
-	isCutOff := !s.link.Exists || s.link.Stopped || s.link.stateOf(g.topic) == "" || s.link.mentions(g.topic.name)
+	if !s.link.Exists || s.link.Stopped || s.link.stateOf(g.topic) == "" {
+		return true
+	}
 	// Nothing on the source shows that a consumer without a group membership still runs once it gets no records.
-	isCutOff = isCutOff || (g.kind == "assigned" && s.link.notes("have not moved", g.name))
-	return s.link.mentions(g.name) || (g.site != g.topic.home && isCutOff)
+	if g.kind == "assigned" && s.link.notes("have not moved", g.name) {
+		return true
+	}
+	return slices.ContainsFunc(s.link.Problems, func(p linkProblem) bool {
+		isStranded := p.Group == g.name && s.link.isStranding(p)
+		return p.Topic == g.topic.name && (isStranded || slices.Contains(interruptions, p.Kind))
+	})
+}
+
+// recordsOwed returns the records of a topic that a group must receive. If the link has explained why not all of them
+// reach the group's side, these are the ones that have arrived there.
+func (s *simulation) recordsOwed(g *group, content []stored) []stored {
+	if !s.isExplained(g) {
+		return content
+	}
+	// The copy may be missing, or end in an open transaction. The group cannot read past that either.
+	arrived, _ := tryRead(g.site, g.topic.name)
+	return slices.DeleteFunc(slices.Clone(content), func(r stored) bool { return !slices.Contains(arrived, r) })
 }
 
 // improviseWithMirror links a second cluster to the first, and mixes the mirror's steps with some others.
 func (s *simulation) improviseWithMirror(steps int) {
 	actions := slices.Clone(mirrorActions)
-	for verb := range strings.FieldsSeq("check consume suspend resume power cut delete undelete reset acl") {
+	for verb := range strings.FieldsSeq("check consume join crash suspend resume power cut delete undelete reset acl") {
 		a, _ := findAction(verb)
 		a.weight = 5
 		actions = append(actions, a)

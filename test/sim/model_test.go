@@ -54,6 +54,7 @@ type record struct {
 	partition int32
 	offset    int64 // -1 until it is known
 	sentAt    time.Time
+	input     *record // the record that a group has transformed into this one, or nil
 	// isStatedLost means that a repair has discarded it. It may return from the archive after groups have passed it.
 	isStatedLost bool
 }
@@ -171,6 +172,8 @@ type progress struct {
 	rewoundAt   time.Time         // deliveries before this time do not count
 	maySkipTo   int               // the operator has allowed the group to skip records up to this serial number
 	mayRepeat   bool              // a reset may still take effect
+	forgottenAt time.Time         // when a command may last have set the group back
+	setBack     error             // the first repeat that nothing has allowed
 }
 
 // deliver notes a delivery to a member that has started at a time.
@@ -179,8 +182,8 @@ func (p *progress) deliver(r *record, memberStart time.Time) error {
 	if r.outcome == discarded {
 		return fmt.Errorf("received %v, which was aborted or discarded", r)
 	}
-	if at, ok := p.confirmedAt[r.serial]; ok && at.Before(memberStart) && !p.mayRepeat {
-		return fmt.Errorf("was set back: it received %v again, which it had finished at %s", r,
+	if at, ok := p.confirmedAt[r.serial]; ok && at.Before(memberStart) && !p.mayRepeat && p.setBack == nil {
+		p.setBack = fmt.Errorf("was set back: it received %v again, which it had finished at %s", r,
 			at.Format("15:04:05.000"))
 	}
 	return nil
@@ -189,6 +192,36 @@ func (p *progress) deliver(r *record, memberStart time.Time) error {
 // forgetAfter allows the group to repeat what it has finished since a time.
 func (p *progress) forgetAfter(t time.Time) {
 	maps.DeleteFunc(p.confirmedAt, func(_ int, at time.Time) bool { return !at.Before(t) })
+}
+
+// forgetAll allows the group to repeat everything that it has finished so far.
+func (p *progress) forgetAll() {
+	clear(p.confirmedAt)
+	p.forgottenAt = time.Now()
+}
+
+// judgeOutput checks that the committed output of a group has one record for each record of its input.
+func (p *progress) judgeOutput(input, output *history, inputContent, outputContent []stored) error {
+	transformed := *p
+	transformed.deliveredAt = map[int]time.Time{}
+	results := map[int]*record{}
+	for _, s := range outputContent {
+		r := output.records[s.serial]
+		if r.sentAt.After(transformed.deliveredAt[r.input.serial]) {
+			transformed.deliveredAt[r.input.serial] = r.sentAt
+		}
+		if p.mayRepeat || !r.sentAt.After(p.forgottenAt) {
+			continue
+		}
+		if other := results[r.input.serial]; other != nil {
+			return fmt.Errorf("has transformed %v twice, into %v and %v", r.input, other, r)
+		}
+		results[r.input.serial] = r
+	}
+	if err := transformed.judge(input, inputContent); err != nil {
+		return fmt.Errorf("%w, according to its committed output", err)
+	}
+	return nil
 }
 
 // judge reports the records of a topic that the group has not received.

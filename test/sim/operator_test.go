@@ -32,12 +32,19 @@ func (s *simulation) exec(c world.Command) world.Result {
 
 // change runs a command that changes a cluster, and returns what its exit code promises.
 func (s *simulation) change(c *site, format string, args ...any) outcome {
-	line := fmt.Sprintf(format, args...)
+	return outcomeOf(s.runChange(c, fmt.Sprintf(format, args...)))
+}
+
+func (s *simulation) runChange(c *site, line string) world.Result {
 	r := s.exec(world.Command{Line: line + " --bootstrap " + c.Bootstrap(), Stdin: password, KillAfter: s.killAfter})
 	s.killAfter = 0
 	if r.Code != 0 {
 		fmt.Printf("#   exit code %d: %.110s\n", r.Code, strings.ReplaceAll(r.Stderr, "\n", " "))
 	}
+	return r
+}
+
+func outcomeOf(r world.Result) outcome {
 	switch r.Code {
 	case 0:
 		return committed

@@ -135,8 +135,9 @@ func (s *simulation) restoreInPlace(t *topic, _ arguments) {
 		})
 		for _, g := range s.groupsOf(t) {
 			g.forgetAfter(archived)
+			g.forgottenAt = time.Now() // the output of the group is not set back
 			if g.kind == "share" {
-				clear(g.confirmedAt) // the restore of a topic does not carry the state of share groups
+				g.forgetAll() // the restore of a topic does not carry the state of share groups
 			}
 		}
 	}
@@ -157,7 +158,7 @@ func (s *simulation) restoreDeleted(t *topic) {
 		// The last point of the topic may precede its last changes.
 		t.forgetChanges()
 		for _, g := range s.groupsOf(t) {
-			clear(g.confirmedAt)
+			g.forgetAll()
 		}
 	}
 	s.startClients()
@@ -175,7 +176,7 @@ func (s *simulation) restoreCluster(arguments) {
 	s.endNodes(s.CutPower, c.Machines...)
 	s.stopClients(nil)
 	s.locked(func() {
-		for _, t := range s.topics {
+		for _, t := range slices.Concat(sorted(s.topics), s.outputs) {
 			for _, r := range t.records {
 				if r.outcome == committed && !r.decidedAt.Before(archived) {
 					r.decide(undecided) // for the whole transaction, which must stay atomic

@@ -109,6 +109,12 @@ func (s *simulation) step(line string) {
 	s.reportViolations()
 }
 
+func (s *simulation) runScript(text string) {
+	for line := range strings.Lines(text) {
+		s.step(line)
+	}
+}
+
 // skip notes in the script why a step has done nothing.
 func skip(reason string) { fmt.Println("#   skipped:", reason) }
 
@@ -116,6 +122,11 @@ func (s *simulation) reportViolations() {
 	s.locked(func() {
 		if len(s.violations) > 0 {
 			s.failf("%s", s.violations[0])
+		}
+		for _, g := range sorted(s.groups) {
+			if g.setBack != nil {
+				s.failf("%s group %s %v", g.kind, g.name, g.setBack)
+			}
 		}
 	})
 }
@@ -139,6 +150,12 @@ func (s *simulation) choices(argument string) (values []string) {
 		}
 	case "GROUP":
 		return slices.Sorted(maps.Keys(s.groups))
+	case "TRANSFORMER", "ZOMBIE":
+		for _, g := range sorted(s.groups) {
+			if g.output != nil && (g.zombie != nil) == (argument == "ZOMBIE") {
+				values = append(values, g.name)
+			}
+		}
 	case "NEW-TOPIC":
 		return []string{s.newName("t")}
 	case "NEW-GROUP":

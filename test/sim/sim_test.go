@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
@@ -54,7 +55,7 @@ func TestSeeds(t *testing.T) {
 	forEachSeed(t, func(s *simulation) {
 		s.do("cluster")
 		s.populate()
-		s.do("transact")
+		s.do("transact", "transform")
 		s.improvise(*stepCount, slices.Concat(basicActions, clientActions, faultActions, commandActions))
 	})
 }
@@ -63,11 +64,20 @@ func TestMirrorSeeds(t *testing.T) {
 	forEachSeed(t, func(s *simulation) { s.improviseWithMirror(*stepCount) })
 }
 
-func TestScripts(t *testing.T) {
+func TestScripts(t *testing.T) { runScripts(t, *scripts) }
+
+func TestLongScripts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("these scripts take several CPU seconds")
+	}
+	runScripts(t, "testdata/long/*.script")
+}
+
+func runScripts(t *testing.T, pattern string) {
 	t.Parallel()
-	files, err := filepath.Glob(*scripts)
+	files, err := filepath.Glob(pattern)
 	if len(files) == 0 {
-		t.Fatalf("no script matches %s (%v)", *scripts, err)
+		t.Fatalf("no script matches %s (%v)", pattern, err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".script"), func(t *testing.T) {
@@ -75,11 +85,40 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			forEachSeed(t, func(s *simulation) {
-				for line := range strings.Lines(string(text)) {
-					s.step(line)
-				}
-			})
+			forEachSeed(t, func(s *simulation) { s.runScript(string(text)) })
 		})
 	}
+}
+
+// TestMirrorStopCopiesOffsets checks what a script cannot, because the model accepts repeats whenever `mirror stop`
+// announces them. The source comes back only after the command has begun, so the command must wait for the offsets.
+func TestMirrorStopCopiesOffsets(t *testing.T) {
+	forEachSeed(t, func(s *simulation) {
+		s.runScript(`cluster 1
+			create t1 1 delete
+			produce t1
+			consume t1 g1 classic
+			consume t1 g2 consumer
+			wait 3s
+			suspend g1
+			cluster 1
+			mirror-start t1 --forward-writes=false
+			cut 1 2
+			resume g1
+			wait 2s
+			move-group g1`)
+		// Group g2 still runs on the source, so another instance waits on the target until the link stops.
+		waiting := newGroup("g2", "consumer", s.topics["t1"], s.lastSite())
+		waiting.mayRepeat = true
+		s.startGroup(waiting)
+		defer waiting.stop()
+		time.Sleep(time.Second)
+		if r := s.lastSite().Run("mirror stop --dry-run"); !strings.Contains(r.Stdout, "still run there: g1, g2") {
+			s.failf("the dry run does not name the groups that wait:\n%s", r.Output())
+		}
+		time.AfterFunc(time.Second, s.Reconnect)
+		if r := s.stopMirror(); r.OffsetsBehind || !slices.Contains(r.WaitingGroups, "g2") {
+			s.failf("mirror stop reports %+v, but the offsets could be copied and g2 waits", r)
+		}
+	})
 }

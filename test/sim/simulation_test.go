@@ -21,6 +21,7 @@ type simulation struct {
 
 	sites     []*site // the second one mirrors the first
 	topics    map[string]*topic
+	outputs   []*topic // of the groups that transform; no command changes them
 	groups    map[string]*group
 	users     map[string]*user
 	producers []*producer
