@@ -290,8 +290,10 @@ func commitRequest(name, topic string, partition int32, offset int64) *kmsg.Offs
 
 // fetch returns a committed offset, -1 if there is none, or -2 after an error.
 func (n *node) fetch(name, topic string, partition int32) int64 {
-	r := call(n.OffsetFetch, &kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{{Group: name,
-		Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, Partitions: []int32{partition}}}}}})
+	r := call(n.OffsetFetch, &kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{{
+		Group: name, MemberEpoch: -1,
+		Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, Partitions: []int32{partition}}},
+	}}})
 	if r.Groups[0].ErrorCode != 0 || r.Groups[0].Topics[0].Partitions[0].ErrorCode != 0 {
 		return -2
 	}

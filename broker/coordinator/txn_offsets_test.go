@@ -159,3 +159,37 @@ func TestTxnOffsetCommitDuringDelete(t *testing.T) {
 		n.endTxn(true)
 	})
 }
+
+// TestTxnOffsetCommitInConsumerGroup: in a group of the consumer protocol, a transactional commit needs a member epoch
+// since which the member has owned the partition.
+func TestTxnOffsetCommitInConsumerGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(newMemoryStore(), "group.consumer.assignment.interval.ms=0")
+		defer n.Close()
+		n.load(t)
+		s := newScenario(func() target { return n.roundTrip })
+		subscribe := func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"t"} }
+		member := &consumer{s: s, group: "g", id: "member"}
+		member.joins("join", subscribe)
+		firstEpoch := member.epoch
+		check := func(what string, epoch int32, want group.Code, wantOffset int64) {
+			t.Helper()
+			code := n.commitInTxn(member.id, epoch)
+			n.endTxn(true)
+			if offset := n.fetch("g", "t", 0); code != want || offset != wantOffset {
+				t.Errorf("%s: error code %d and offset %d, want %d and %d", what, code, offset, want, wantOffset)
+			}
+		}
+
+		successor := &consumer{s: s, group: "g", id: "successor"}
+		member.beats("leave", -1, false)
+		successor.joins("join", subscribe)
+		check("a member that has been replaced", firstEpoch, group.UnknownMemberID, -1)
+
+		successor.beats("leave", -1, false)
+		member.joins("join again", subscribe)
+		check("the epoch before the partition was reassigned", firstEpoch, group.IllegalGeneration, -1)
+		check("a future epoch", member.epoch+1, group.IllegalGeneration, -1)
+		check("the current epoch", member.epoch, group.None, 42)
+	})
+}
