@@ -259,13 +259,14 @@ func Load(fsys vfs.FS, name string) (*Plan, error) {
 }
 
 // Save writes the plan to a new file and fsyncs it. It fails if the file exists. A nil fsys means the real file system.
+// Only its owner can read the file, because a step may carry metadata with SCRAM keys.
 func (p *Plan) Save(fsys vfs.FS, name string) error {
 	fsys = cmp.Or(fsys, vfs.OS)
 	b, err := p.Encode()
 	if err != nil {
 		return err
 	}
-	f, err := fsys.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY)
+	f, err := fsys.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY|vfs.Private)
 	if err != nil {
 		return fmt.Errorf("write plan: %w", err)
 	}

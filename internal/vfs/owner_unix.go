@@ -83,6 +83,7 @@ func openHost(name string, flags int) (*os.File, error) {
 			// O_EXCL ensures that only a new file is chowned, never a link target
 			f, err := openRegular(name, flags|os.O_EXCL)
 			if err == nil {
+				h.isShared = h.isShared && flags&Private == 0
 				h.apply(f)
 			}
 			if flags&os.O_EXCL != 0 || !errors.Is(err, fs.ErrExist) {
@@ -95,8 +96,12 @@ func openHost(name string, flags int) (*os.File, error) {
 
 // openRegular is like os.OpenFile, but saves the four system calls with which that tries to poll a regular file.
 func openRegular(name string, flags int) (*os.File, error) {
+	mode := uint32(0o644)
+	if flags&Private != 0 {
+		mode = 0o600
+	}
 	for {
-		fd, err := syscall.Open(name, flags|syscall.O_CLOEXEC, 0o644)
+		fd, err := syscall.Open(name, flags&^Private|syscall.O_CLOEXEC, mode)
 		if err == nil {
 			return os.NewFile(uintptr(fd), name), nil
 		}

@@ -97,5 +97,21 @@ func TestSharedDirectory(t *testing.T) {
 		if uid, _, _ := Owner(sub); uid != c.wantUser || sub.Mode().Perm() != c.wantDir || file.Mode() != c.wantFile {
 			t.Errorf("%s: the directory is %s of user %d, and the file is %s", name, sub.Mode(), uid, file.Mode())
 		}
+		if mode := createPrivate(t, dir+"/keys"); mode != 0o600 {
+			t.Errorf("%s: a private file is %s", name, mode)
+		}
 	}
+}
+
+func createPrivate(t *testing.T, name string) os.FileMode {
+	t.Helper()
+	f, err := OS.OpenFile(name, os.O_CREATE|os.O_WRONLY|Private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(name)
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return info.Mode()
 }

@@ -24,6 +24,8 @@ const (
 	Direct = 1 << 28
 	// DSync makes every WriteAt durable before it returns (O_DSYNC).
 	DSync = 1 << 29
+	// Private creates a file that only its owner can read and write (mode 0600). It is for files that hold keys.
+	Private = 1 << 27
 )
 
 // Errors that callers handle specifically. All other errors come from io/fs and syscall, wrapped with the file name.
@@ -53,7 +55,7 @@ func IsResourceExhausted(err error) bool {
 
 // FS is a file system. Names are paths in the host's syntax.
 type FS interface {
-	// OpenFile opens a file with os.O_* flags and Direct or DSync.
+	// OpenFile opens a file with os.O_* flags and Direct, DSync or Private.
 	OpenFile(name string, flag int) (File, error)
 	// Mkdir creates one directory. It fails with fs.ErrExist if the name exists.
 	Mkdir(name string) error

@@ -61,7 +61,8 @@ func LoadRecovery(fsys vfs.FS, name string) (*Recovery, error) {
 	return r, LoadFile(fsys, name, recoveryKind, r)
 }
 
-// SaveFile writes a value to a new file of `chronik recover`, with its kind and a checksum.
+// SaveFile writes a value to a new file of `chronik recover`, with its kind and a checksum. Only its
+// owner can read the file, because the metadata has the SCRAM keys.
 func SaveFile(fsys vfs.FS, name, kind string, value any) error {
 	body, err := json.Marshal(value)
 	if err != nil {
@@ -72,7 +73,7 @@ func SaveFile(fsys vfs.FS, name, kind string, value any) error {
 	if err != nil {
 		return err
 	}
-	f, err := fsys.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY)
+	f, err := fsys.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY|vfs.Private)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("write %s: %w; remove it, or choose another name with --out", name, fs.ErrExist)
 	}
