@@ -222,6 +222,10 @@ func (i *Item) setPartition(t *Target, id [16]byte, partition, epoch int32) {
 func recordItem(parent *Item, r *batch.Record) *Item {
 	info := recordInfo(r)
 	info.Decoded = records.Decode(parent.Topic, parent.Batch != nil && parent.Batch.Control, r)
+	if records.HoldsSecret(parent.Topic, r.Value) {
+		info.Value = new(records.Withheld)
+		info.ValueHex = ""
+	}
 	return &Item{
 		Item: "record", File: parent.File, Position: parent.Position, LSN: parent.LSN, Topic: parent.Topic,
 		TopicID:   parent.TopicID,

@@ -4,16 +4,15 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-)
 
-const secretName = `[\w.-]*(?:passw|passphrase|storepass|keypass|pwd|secret|token|credential|jaas.config|user.info|` +
-	`[._]key\b|apikey)[\w.-]*`
+	"chronik.dev/chronik/broker/config"
+)
 
 // secrets matches a secret between two groups that stay. A value may have any character and broken quotes, which is
 // often the very error, so most secrets extend to the end of the text.
 var secrets = []*regexp.Regexp{
-	regexp.MustCompile(`(?i)(Invalid value ).*( for configuration ` + secretName + `)`),
-	regexp.MustCompile(`(?i)((?:` + secretName + `|\buser_[^\s=]+)\\?["']?\s*=\s*).+()`),
+	regexp.MustCompile(`(?i)(Invalid value ).*( for configuration ` + config.SecretName + `)`),
+	regexp.MustCompile(`(?i)((?:` + config.SecretName + `|\buser_[^\s=]+)\\?["']?\s*=\s*).+()`),
 	regexp.MustCompile(`(?i)((?:password|secret|token)\\?["']?:\s*|\s--?(?:password|storepass|keypass) |\bBearer ).+()`),
 	regexp.MustCompile(`(?i)(LoginModule\s+(?:required|requisite|sufficient|optional)\s+).+()`),
 	regexp.MustCompile(`((?:not specified for key|control flag) ').*?(' in JAAS|$)`),

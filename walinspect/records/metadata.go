@@ -1,5 +1,11 @@
 package records
 
+import (
+	"slices"
+
+	"chronik.dev/chronik/broker/config"
+)
+
 // MetadataTopic is the topic in which Apache Kafka keeps the KRaft log and its snapshots.
 const MetadataTopic = "__cluster_metadata"
 
@@ -180,17 +186,51 @@ var metadataSchemas = map[uint64]metadataSchema{
 	29: {"unregister-controller", []field{{name: "controller", kind: int32s}}, nil},
 }
 
-// decodeMetadata decodes a record of __cluster_metadata for display. It omits the keys of a SCRAM credential, which
-// would allow offline password guessing, and the ID of a delegation token, which is its user name.
+// Withheld is displayed in place of a secret.
+const Withheld = "(withheld)"
+
+// secretFields are the keys of a SCRAM credential, which would allow offline password guessing, and the ID of a
+// delegation token, which is its user name.
+var secretFields = []string{"salt", "stored_key", "server_key", "token_id"}
+
+// decodeMetadata decodes a record of __cluster_metadata for display, without its secrets.
 func decodeMetadata(value []byte) any {
 	out := decodeMetadataFields(value)
 	if out == nil {
 		return nil
 	}
-	for _, secret := range []string{"salt", "stored_key", "server_key", "token_id"} {
-		delete(out, secret)
-	}
+	out.removeSecrets()
 	return out
+}
+
+// removeSecrets removes secretFields and masks the value of a sensitive setting. It reports whether there was any.
+func (r record) removeSecrets() (found bool) {
+	for _, secret := range secretFields {
+		_, has := r[secret]
+		found = found || has
+		delete(r, secret)
+	}
+	name, _ := r["name"].(string)
+	if r["type"] == metadataSchemas[configKey].name && r["value"] != nil && config.IsSensitive(name) {
+		r["value"] = Withheld
+		return true
+	}
+	return found
+}
+
+// HoldsSecret reports whether the bytes of a record's value must not be displayed. topic is "" for a file whose topic
+// is unknown, which may be a copy from the metadata log.
+func HoldsSecret(topic string, value []byte) bool {
+	if topic != MetadataTopic && topic != "" {
+		return false
+	}
+	if decoded := decodeMetadataFields(value); decoded != nil {
+		return decoded.removeSecrets()
+	}
+	// A newer version of one of these types has fields that cannot be told apart.
+	const frameVersion, tokenKey, credentialKey = 1, 10, 11
+	return topic == MetadataTopic && len(value) > 1 && value[0] == frameVersion &&
+		slices.Contains([]byte{configKey, tokenKey, credentialKey}, value[1])
 }
 
 // decodeMetadataFields decodes a record of __cluster_metadata, which consists of a frame version, an API key, a record
