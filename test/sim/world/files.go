@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"chronik.dev/chronik/internal/vfs"
-	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
 // fileTree is the tree of all files as one process sees it. It implements vfs.FS.
@@ -17,7 +16,7 @@ type fileTree struct{ p *Process }
 // mount is one disk as a process sees it.
 type mount struct {
 	p       *Process
-	disk    *vfstest.Mem
+	disk    vfs.FS
 	machine *Machine // nil for the disks of the archive and the operator
 }
 
@@ -57,12 +56,12 @@ func (m mount) change(op, name string, call func() error) error {
 	return call()
 }
 
-func (t fileTree) change(op, name string, call func(*vfstest.Mem, string) error) error {
+func (t fileTree) change(op, name string, call func(vfs.FS, string) error) error {
 	m := t.mountOf(name)
 	return m.change(op, name, func() error { return call(m.disk, name) })
 }
 
-func query[T any](t fileTree, op, name string, call func(*vfstest.Mem, string) (T, error)) (result T, err error) {
+func query[T any](t fileTree, op, name string, call func(vfs.FS, string) (T, error)) (result T, err error) {
 	m := t.mountOf(name)
 	if err := m.check(op, name); err != nil {
 		return result, err
@@ -70,15 +69,15 @@ func query[T any](t fileTree, op, name string, call func(*vfstest.Mem, string) (
 	return call(m.disk, name)
 }
 
-func (t fileTree) Mkdir(name string) error  { return t.change("mkdir", name, (*vfstest.Mem).Mkdir) }
-func (t fileTree) Remove(name string) error { return t.change("remove", name, (*vfstest.Mem).Remove) }
+func (t fileTree) Mkdir(name string) error  { return t.change("mkdir", name, vfs.FS.Mkdir) }
+func (t fileTree) Remove(name string) error { return t.change("remove", name, vfs.FS.Remove) }
 func (t fileTree) SyncDir(name string) error {
-	return t.change("syncdir", name, (*vfstest.Mem).SyncDir)
+	return t.change("syncdir", name, vfs.FS.SyncDir)
 }
-func (t fileTree) SyncFS(name string) error { return t.change("syncfs", name, (*vfstest.Mem).SyncFS) }
+func (t fileTree) SyncFS(name string) error { return t.change("syncfs", name, vfs.FS.SyncFS) }
 
 func (t fileTree) Rename(from, to string) error {
-	return t.change("rename", from, func(disk *vfstest.Mem, _ string) error {
+	return t.change("rename", from, func(disk vfs.FS, _ string) error {
 		if disk != t.mountOf(to).disk {
 			return &fs.PathError{Op: "rename", Path: from, Err: syscall.EXDEV}
 		}
@@ -87,18 +86,18 @@ func (t fileTree) Rename(from, to string) error {
 }
 
 func (t fileTree) ReadDir(name string) ([]fs.FileInfo, error) {
-	return query(t, "readdir", name, (*vfstest.Mem).ReadDir)
+	return query(t, "readdir", name, vfs.FS.ReadDir)
 }
 
 func (t fileTree) Stat(name string) (fs.FileInfo, error) {
-	return query(t, "stat", name, (*vfstest.Mem).Stat)
+	return query(t, "stat", name, vfs.FS.Stat)
 }
 func (t fileTree) Free(dir string) (int64, error) {
-	return query(t, "statfs", dir, (*vfstest.Mem).Free)
+	return query(t, "statfs", dir, vfs.FS.Free)
 }
 
 func (t fileTree) Lock(dir string) (io.Closer, error) {
-	held, err := query(t, "lock", dir, (*vfstest.Mem).Lock)
+	held, err := query(t, "lock", dir, vfs.FS.Lock)
 	if err != nil {
 		return nil, err
 	}

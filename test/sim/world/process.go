@@ -117,6 +117,12 @@ func (p *Process) Kill() { p.exit(Killed) }
 // Terminate asks the process to stop, like SIGTERM.
 func (p *Process) Terminate() { p.terminate() }
 
+// HasExited reports whether the process has ended.
+func (p *Process) HasExited() bool { return p.isDead.Load() }
+
+// Stderr returns what the process has written to stderr so far.
+func (p *Process) Stderr() string { return p.stderr.String() }
+
 // hangTimeout is how long Wait waits.
 const hangTimeout = 15 * time.Minute
 
@@ -135,7 +141,8 @@ func (p *Process) Wait() Result {
 
 // Command is a run of chronik on the operator's machine.
 type Command struct {
-	Line  string // as typed into a shell, with or without "chronik"
+	Line  string   // as typed into a shell, with or without "chronik"
+	Args  []string // further arguments, which are passed unchanged
 	Stdin string
 	// KillAfter, unless it is 0, kills the command after that many writes to disks and sockets.
 	KillAfter int
@@ -143,10 +150,10 @@ type Command struct {
 
 // Start starts a command.
 func (w *World) Start(c Command) *Process {
-	w.Tracef("$ %s", c.Line)
+	w.Tracef("$ %s", strings.Join(append([]string{c.Line}, c.Args...), " "))
 	p := w.newProcess(nil)
 	p.effectsLeft.Store(int64(c.KillAfter))
-	p.start(splitWords(strings.TrimPrefix(c.Line, "chronik ")), c.Stdin)
+	p.start(append(splitWords(strings.TrimPrefix(c.Line, "chronik ")), c.Args...), c.Stdin)
 	return p
 }
 

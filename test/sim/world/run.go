@@ -30,6 +30,9 @@ var (
 // childVariable is set in the process that runs one simulation.
 const childVariable = "CHRONIK_SIM_CHILD"
 
+// IsChild reports whether Run has started this process. Such a process exits without returning to TestMain.
+func IsChild() bool { return os.Getenv(childVariable) != "" }
+
 // Run runs a simulation. The seed chooses World.Rand, the delays of the network and what a power loss leaves. It does
 // not fix the scheduling of goroutines. Run must be the last statement of its test or subtest.
 //
@@ -38,7 +41,7 @@ const childVariable = "CHRONIK_SIM_CHILD"
 // stop its nodes and clients.
 func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 	t.Helper()
-	if os.Getenv(childVariable) == "" {
+	if !IsChild() {
 		runChild(t)
 		return
 	}

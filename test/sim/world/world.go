@@ -49,7 +49,7 @@ type World struct {
 	clients *Process
 	log     io.Writer // receives the logs of all nodes, and the test's trace
 
-	operatorDisk *vfstest.Mem
+	operatorDisk vfs.FS
 	archiveDisk  *vfstest.Mem
 	storeState   atomic.Int32 // a StoreState
 
@@ -146,6 +146,10 @@ const (
 
 // SetStore changes the state of the archive's file server.
 func (w *World) SetStore(s StoreState) { w.storeState.Store(int32(s)) }
+
+// SetOperatorDisk replaces the disk that has all paths outside /nodeN and /archive. Its files must implement
+// vfs.HoleFinder. No process may have started yet.
+func (w *World) SetOperatorDisk(disk vfs.FS) { w.operatorDisk = disk }
 
 // ArchiveDisk returns the disk of the file server.
 func (w *World) ArchiveDisk() *vfstest.Mem { return w.archiveDisk }
