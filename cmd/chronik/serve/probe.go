@@ -53,7 +53,7 @@ The command finds the endpoint in the same flags, environment and properties fil
 				return err
 			}
 			paths := map[string]string{"ready": "/readyz", "strict": "/readyz?strict", "live": "/healthz"}
-			return probe(cmd.Context(), a.Out, cfg, paths[check])
+			return probe(cmd.Context(), a, cfg, paths[check])
 		},
 	}
 	o.addFlags(cmd)
@@ -62,7 +62,7 @@ The command finds the endpoint in the same flags, environment and properties fil
 }
 
 // probe requests a health check. Every failure of the node has the exit code 1, as Docker requires.
-func probe(ctx context.Context, w io.Writer, cfg *config.Config, path string) error {
+func probe(ctx context.Context, a *output.App, cfg *config.Config, path string) error {
 	host, port, err := net.SplitHostPort(cfg.AdminListener())
 	if err != nil || port == "0" {
 		return usage.Errorf("the node has no admin endpoint at a fixed port; set chronik.admin.listener")
@@ -70,7 +70,7 @@ func probe(ctx context.Context, w io.Writer, cfg *config.Config, path string) er
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
-	scheme, transport := "http://", &http.Transport{DisableKeepAlives: true}
+	scheme, transport := "http://", &http.Transport{DialContext: a.Host.Dial, DisableKeepAlives: true}
 	if cfg.AdminTLS() != nil {
 		// The certificate need not name the local address, and the request carries no secret.
 		scheme, transport.TLSClientConfig = "https://", &tls.Config{InsecureSkipVerify: true}
@@ -92,6 +92,6 @@ func probe(ctx context.Context, w io.Writer, cfg *config.Config, path string) er
 		return exit.Errorf(exit.Failed, "%s", strings.TrimSpace(fmt.Sprintf("%s returned %s\n%s", path,
 			resp.Status, body)))
 	}
-	_, err = w.Write(body)
+	_, err = a.Out.Write(body)
 	return err
 }
