@@ -38,33 +38,21 @@ import (
 func TestTranscripts(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no transcripts: ", err)
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			t.Parallel()
-			clitest.Run(t, 1, func(w *world.World) {
-				s := &transcript{world: w}
-				testscript.RunT(inlineT{w.T}, testscript.Params{
-					Files: []string{file}, Setup: s.copyFiles,
-					Cmds: map[string]func(*testscript.TestScript, bool, []string){
-						"cluster": s.addCluster, "start": s.start, "shutdown": s.stop, "crash": s.kill,
-						"exits": s.runOnce, "until": s.runUntil, "observe": s.observe, "send": s.send,
-						"ends": s.awaitEnd, "remove": s.remove,
-					},
-				})
-			})
-		})
-	}
+	clitest.RunTranscripts(t, files, func(w *world.World) testscript.Params {
+		s := &transcript{world: w}
+		return testscript.Params{
+			Setup: s.copyFiles,
+			Cmds: map[string]func(*testscript.TestScript, bool, []string){
+				"cluster": s.addCluster, "start": s.start, "shutdown": s.stop, "crash": s.kill,
+				"exits": s.runOnce, "until": s.runUntil, "observe": s.observe, "send": s.send,
+				"ends": s.awaitEnd, "remove": s.remove,
+			},
+		}
+	})
 }
-
-// inlineT runs a script on the calling goroutine, because a test in virtual time cannot have subtests.
-type inlineT struct{ *testing.T }
-
-func (t inlineT) Parallel()                               {}
-func (t inlineT) Verbose() bool                           { return false }
-func (t inlineT) Run(_ string, script func(testscript.T)) { script(t) }
 
 // transcript is the state of one script.
 type transcript struct {
@@ -142,17 +130,11 @@ func (s *transcript) awaitEnd(ts *testscript.TestScript, _ bool, args []string) 
 }
 
 func (s *transcript) run(args []string) world.Result {
-	return s.world.Exec(world.Command{Line: "'" + strings.Join(args, "' '") + "'"})
-}
-
-// keepOutput makes the output of a process available to the commands stdout and stderr.
-func keepOutput(ts *testscript.TestScript, r world.Result) {
-	fmt.Fprint(ts.Stdout(), r.Stdout)
-	fmt.Fprint(ts.Stderr(), r.Stderr)
+	return s.world.Exec(world.Command{Args: args})
 }
 
 func expectExit(ts *testscript.TestScript, r world.Result, code string) {
-	keepOutput(ts, r)
+	clitest.KeepOutput(ts, r)
 	if r.Code != parseNumber(ts, code) {
 		ts.Fatalf("exit code %d, want %s", r.Code, code)
 	}
@@ -169,7 +151,7 @@ func (s *transcript) runUntil(ts *testscript.TestScript, _ bool, args []string) 
 		last = s.run(args[1:])
 		return checkContains(last.Output(), args[0])
 	}))
-	keepOutput(ts, last)
+	clitest.KeepOutput(ts, last)
 }
 
 func (s *transcript) observe(ts *testscript.TestScript, negated bool, args []string) {
