@@ -345,7 +345,7 @@ func cmdSend(ts *testscript.TestScript, _ bool, args []string) {
 	count, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	sent, _ := strconv.Atoi(ts.Getenv("SENT")) // unset means 0
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(ts.Getenv("CHRONIKD_BOOTSTRAP"), ",")...),
+	client, err := newClient(ts.Getenv("CHRONIKD_BOOTSTRAP"),
 		kgo.DefaultProduceTopic("orders"), kgo.AllowAutoTopicCreation(), kgo.ProducerLinger(0),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond))
 	ts.Check(err)

@@ -18,6 +18,7 @@ import (
 // TestClientFileChoosesTheCluster gives one file to the commands and to a mirror, while the environment names another
 // cluster.
 func TestClientFileChoosesTheCluster(t *testing.T) {
+	skipLongTest(t)
 	source := serveOn(t, filepath.Join(t.TempDir(), "data"))
 	t.Setenv("SOURCE", source.kafka)
 	const text = "metadata.broker.list=PLAINTEXT://${env:SOURCE}\r\nconfig.providers=env\r\n" +

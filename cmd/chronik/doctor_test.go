@@ -12,8 +12,6 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/cmd/chronik/cli"
 	"chronik.dev/chronik/cmd/chronik/output"
@@ -31,10 +29,10 @@ func cmdHeal(ts *testscript.TestScript, _ bool, args []string) {
 	dir, code := args[0], args[1]
 	var lost []string
 	for step := 0; ; step++ {
-		_ = ts.Exec("chronik", "doctor", dir) // the exit code is the severity
-		text := ts.ReadFile("stdout")
+		diagnosis := runInScript(ts, "doctor", dir) // the exit code is the severity
+		text := diagnosis.Stdout
 		if step == 0 && !strings.Contains(text, "\n1. "+code+" (") {
-			ts.Fatalf("doctor does not name %s first:\n%s%s", code, text, ts.ReadFile("stderr"))
+			ts.Fatalf("doctor does not name %s first:\n%s%s", code, text, diagnosis.Stderr)
 		}
 		next := restOfLine(text, "next: ")
 		ts.Logf("step %d: %s", step+1, next)
@@ -43,6 +41,7 @@ func cmdHeal(ts *testscript.TestScript, _ bool, args []string) {
 			for _, l := range announced.FindAllStringSubmatch(text, -1) {
 				lost = append(lost, fmt.Sprintf("%s: %s to %s", l[1], l[2], l[3]))
 			}
+			keepOutput(ts, diagnosis)
 			break
 		}
 		if step == 6 {
@@ -88,7 +87,7 @@ var (
 func cmdBalance(ts *testscript.TestScript, _ bool, args []string) {
 	sent, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	client, err := kadm.NewOptClient(kgo.SeedBrokers(ts.Getenv("KAFKA")))
+	client, err := newAdminClient(ts.Getenv("KAFKA"))
 	ts.Check(err)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
@@ -134,10 +133,11 @@ func runPrintedCommand(ts *testscript.TestScript, line string) string {
 	if len(words) < 2 || words[0] != "chronik" {
 		ts.Fatalf("%q is not a chronik command", line)
 	}
-	if err := ts.Exec("chronik", words[1:]...); err != nil {
-		ts.Fatalf("%s: %v\n%s%s", line, err, ts.ReadFile("stdout"), ts.ReadFile("stderr"))
+	r := runInScript(ts, words[1:]...)
+	if err := r.Err(); err != nil {
+		ts.Fatalf("%s: %v", line, err)
 	}
-	return ts.ReadFile("stdout")
+	return r.Stdout
 }
 
 // TestNextCommands checks that every command that doctor and wal verify advise exists and accepts the advised flags.

@@ -40,6 +40,10 @@ func (m lagMetrics) get(name, group, topic string) *float64 {
 // that need no load.
 func TestLagInTime(t *testing.T) {
 	t.Parallel()
+	inVirtualTime(t, testLagInTime)
+}
+
+func testLagInTime(t *testing.T) {
 	n := serveOn(t, t.TempDir()+"/data", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1",
 		"transaction.state.log.num.partitions=1")
 	mustRunChronik(t, "topic create orders -p 2 --set retention.ms=6h --bootstrap "+n.kafka)

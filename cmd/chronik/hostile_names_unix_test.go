@@ -23,6 +23,7 @@ import (
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/host"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // The names in this file contain the word "marker" if a suggested command must pass them on unchanged.
@@ -36,6 +37,10 @@ const (
 
 // runInProcess runs a command with empty input, and returns its exit code, and its stdout followed by its stderr.
 func runInProcess(args ...string) (int, string) {
+	if simulation != nil {
+		r := simulation.Exec(world.Command{Args: args})
+		return r.Code, r.Output()
+	}
 	var stdout, stderr strings.Builder
 	code := run(args, strings.NewReader(""), &stdout, &stderr)
 	return code, stdout.String() + stderr.String()
@@ -190,6 +195,11 @@ func TestHostileNames(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
 	}
+	t.Parallel()
+	inVirtualTime(t, testHostileNames)
+}
+
+func testHostileNames(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	c := &hostileCluster{t: t, suggested: map[string]bool{}, node: serveOn(t, dir,
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
@@ -241,7 +251,7 @@ func (c *hostileCluster) describeAll(name, dir string) {
 	c.run(0, "topic describe", dashTopic)
 	c.run(0, "config describe", "group", name)
 	c.run(exit.NotFound, "config describe", "group", name, "missing")
-	// The verdict of these depends on the host's disk.
+	// The verdict of these does not matter here.
 	c.run(-1, "cluster status")
 	c.run(-1, "doctor")
 	c.run(-1, "top --once --admin "+c.node.admin)

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -17,17 +16,15 @@ import (
 // longer names it.
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	inVirtualTime(t, testMaintenance)
+}
+
+func testMaintenance(t *testing.T) {
 	dir, files := t.TempDir(), t.TempDir()
 	serveWithFlags(t, dir, nil).stop(t)
 	properties := filepath.Join(files, "properties")
 	configure := func(nodes string) {
-		must(errors.Join(os.WriteFile(properties+".new", []byte("chronik.maintenance.nodes="+nodes), 0o600),
+		must(t, errors.Join(os.WriteFile(properties+".new", []byte("chronik.maintenance.nodes="+nodes), 0o600),
 			os.Rename(properties+".new", properties)))
 	}
 	configure("3,1")
@@ -41,13 +38,13 @@ func TestMaintenance(t *testing.T) {
 	}
 	admin := awaitLog(`in maintenance.* admin=(\S+)`)[1]
 	mustRunChronik(t, "probe --check live --admin-listen "+admin)
-	out, err := exec.Command("chronik", "probe", "--admin-listen", admin).CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "chronik.maintenance.nodes") {
-		t.Errorf("the readiness probe: %v: %s", err, out)
+	r := runChronik(t, "probe", "--admin-listen", admin)
+	if r.Code == 0 || !strings.Contains(r.Output(), "chronik.maintenance.nodes") {
+		t.Errorf("the readiness probe exits with %d: %s", r.Code, r.Output())
 	}
 	lock, err := vfs.OS.Lock(dir)
-	must(err)
-	must(lock.Close())
+	must(t, err)
+	must(t, lock.Close())
 	configure("one")
 	awaitLog("stays in maintenance")
 	configure("3")

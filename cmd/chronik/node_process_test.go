@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os/exec"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	harness "chronik.dev/chronik/test/harness/node"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // runningNode starts chronik serve on an empty directory and returns its addresses.
@@ -34,8 +36,16 @@ func startNode(t *testing.T) (chronik, kafka, admin, dir string, kill func()) {
 
 // node is a process of chronik serve.
 type node struct {
-	process      *harness.Process
+	process      nodeProcess
 	kafka, admin string
+}
+
+// nodeProcess is a harness.Process, or its counterpart in virtual time.
+type nodeProcess interface {
+	AwaitReady(timeout time.Duration) (harness.Ready, error)
+	StartupLog() string
+	Stop(timeout time.Duration) error
+	Kill() error
 }
 
 // serveOn starts chronik serve on a directory, with a small WAL and the given settings, and waits until it is ready.
@@ -68,8 +78,11 @@ func serveArgs(dir string, settings ...string) []string {
 var smallWAL = []string{"chronik.journal.segment.bytes=1048576", "chronik.journal.max.bytes=8388608"}
 
 // launch starts chronik in the background, and kills it at the end of the test.
-func launch(t *testing.T, args []string) *harness.Process {
+func launch(t *testing.T, args []string) nodeProcess {
 	t.Helper()
+	if simulation != nil {
+		return launchSimulated(args)
+	}
 	p, err := harness.Launch(exec.Command("chronik", args...), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +102,7 @@ func launchInScript(ts *testscript.TestScript, args []string) *harness.Process {
 }
 
 // awaitReady waits until a node is ready. An error includes its log.
-func awaitReady(p *harness.Process) (harness.Ready, error) {
+func awaitReady(p nodeProcess) (harness.Ready, error) {
 	ready, err := p.AwaitReady(nodeTimeout)
 	if err != nil {
 		err = fmt.Errorf("%w\n%s", err, p.StartupLog())
@@ -111,10 +124,32 @@ func (n *node) stop(t *testing.T) {
 	}
 }
 
+// newClient returns a client of the brokers in a list with commas.
+func newClient(kafka string, options ...kgo.Opt) (*kgo.Client, error) {
+	options = append(options, kgo.SeedBrokers(strings.Split(kafka, ",")...))
+	if simulation != nil {
+		options = append(options, kgo.Dialer(dialSimulated))
+	}
+	return kgo.NewClient(options...)
+}
+
+func newAdminClient(kafka string) (*kadm.Client, error) {
+	client, err := newClient(kafka)
+	return kadm.NewClient(client), err
+}
+
+// adminClient returns a client for the admin endpoints of nodes.
+func adminClient() *http.Client {
+	if simulation != nil {
+		return &http.Client{Transport: &http.Transport{DialContext: dialSimulated, DisableKeepAlives: true}}
+	}
+	return http.DefaultClient
+}
+
 // connect returns a client, a context with a timeout for its requests, and a function that releases both.
 func connect(t *testing.T, kafka string, options ...kgo.Opt) (ctx context.Context, client *kgo.Client, done func()) {
 	t.Helper()
-	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(kafka, ",")...))...)
+	client, err := newClient(kafka, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,21 +190,42 @@ func generateTraffic(t *testing.T, kafka string) {
 	}
 }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // verifyDataDir fails if a directory has a finding that is more severe than a notice.
 func verifyDataDir(t *testing.T, dir string) {
 	t.Helper()
 	mustRunChronik(t, "wal verify --deep "+dir)
 }
 
+// runChronik runs a command to its end.
+func runChronik(t *testing.T, args ...string) world.Result {
+	t.Helper()
+	if simulation != nil {
+		return simulation.Exec(world.Command{Args: args})
+	}
+	var stdout, stderr strings.Builder
+	cmd := exec.Command("chronik", args...)
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	var exit *exec.ExitError
+	if err := cmd.Run(); err != nil && !errors.As(err, &exit) {
+		t.Fatal(err)
+	}
+	return world.Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
+}
+
 // mustRunChronik runs a command that must succeed, and returns its stdout.
 func mustRunChronik(t *testing.T, args string) string {
 	t.Helper()
-	out, err := exec.Command("chronik", strings.Fields(args)...).Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		t.Fatalf("chronik %s: %v\n%s%s", args, err, out, exit.Stderr)
-	} else if err != nil {
-		t.Fatal(err)
+	r := runChronik(t, strings.Fields(args)...)
+	if err := r.Err(); err != nil {
+		t.Fatalf("chronik %s: %v", args, err)
 	}
-	return string(out)
+	return r.Stdout
 }

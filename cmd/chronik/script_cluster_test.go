@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -77,7 +76,7 @@ func cmdKillMember(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 // killInScript kills a node, which may already have stopped itself.
-func killInScript(ts *testscript.TestScript, p *harness.Process) {
+func killInScript(ts *testscript.TestScript, p nodeProcess) {
 	if err := p.Kill(); !errors.Is(err, os.ErrProcessDone) {
 		ts.Check(err)
 	}
@@ -98,17 +97,14 @@ func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	// The pauses grow, because each attempt starts a process.
 	for began := time.Now(); ; time.Sleep(min(50*time.Millisecond+time.Since(began)/4, 500*time.Millisecond)) {
-		var exit *exec.ExitError
-		if err := ts.Exec("chronik", args[1:]...); err != nil && !errors.As(err, &exit) {
-			ts.Fatalf("chronik: %v", err)
-		}
-		if strings.Contains(ts.ReadFile("stdout")+ts.ReadFile("stderr"), args[0]) {
+		r := runInScript(ts, args[1:]...)
+		if strings.Contains(r.Output(), args[0]) {
+			keepOutput(ts, r)
 			return
 		}
 		if time.Since(began) > clientTimeout {
-			ts.Fatalf("chronik %s did not print %q within %v:\n%s%s", strings.Join(args[1:], " "), args[0],
-				clientTimeout,
-				ts.ReadFile("stdout"), ts.ReadFile("stderr"))
+			ts.Fatalf("chronik %s did not print %q within %v:\n%s", strings.Join(args[1:], " "), args[0],
+				clientTimeout, r.Output())
 		}
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"io"
-	"net/http"
 	"regexp"
 	"strings"
 	"time"
@@ -27,7 +26,7 @@ func cmdObserve(ts *testscript.TestScript, neg bool, args []string) {
 	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		var bodies strings.Builder
 		for _, address := range addresses {
-			resp, err := http.Get("http://" + address + args[0])
+			resp, err := adminClient().Get("http://" + address + args[0])
 			ts.Check(err)
 			_, err = io.Copy(&bodies, resp.Body)
 			ts.Check(err)

@@ -24,7 +24,7 @@ func cmdAcknowledge(ts *testscript.TestScript, _ bool, args []string) {
 	defer cancel()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(ts.Getenv("CHRONIKD_BOOTSTRAP"), ",")...),
+	client, err := newClient(ts.Getenv("CHRONIKD_BOOTSTRAP"),
 		kgo.ClientID("worker"), kgo.ShareGroup(args[0]), kgo.ConsumeTopics(args[1]),
 		kgo.ShareMaxRecords(int32(len(actions))), kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.MetadataMinAge(50*time.Millisecond), kgo.ConnIdleTimeout(10*time.Minute),

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,14 +19,15 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/cli"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/host"
 	harness "chronik.dev/chronik/test/harness/node"
+	"chronik.dev/chronik/test/sim/world"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -42,6 +42,9 @@ func fixedDisk(measured host.Disk) host.Disk {
 }
 
 func TestMain(m *testing.M) {
+	if world.IsChild() {
+		os.Exit(m.Run()) // the parent has prepared the environment
+	}
 	machine := host.OS()
 	machine.ReviseDisk = fixedDisk
 	testscript.Main(isolatedTests{m}, map[string]func(){
@@ -82,10 +85,11 @@ func skipLongTest(t *testing.T) {
 	}
 }
 
-// TestScripts runs the binary as a user would. Every file in testdata/script is a test. Besides testscript's own
-// commands and those of memberCmds and txnCmds, scripts can use:
+// TestScripts runs the command line as a user would, in virtual time and on real files. Every file in testdata/script
+// is a test, except those of the lists below. Its nodes have world.SmallSettings, unless it overrides them with
+// --set. Besides testscript's own commands and those of memberCmds and txnCmds, scripts can use:
 //
-//	exits CODE ARGS...   runs chronik ARGS..., which must exit with CODE
+//	exits CODE ARGS...   runs chronik ARGS..., which must exit with CODE; with !, it must exit with another
 //	start DIR [ARGS...]  starts a node on DIR, waits until it is ready, and sets $KAFKA, $ADMIN and $PEER
 //	logged REGEXP        matches what that node logged until it was ready
 //	shutdown, crash      stop that node with SIGTERM (it must exit with 0) or SIGKILL
@@ -94,6 +98,7 @@ func skipLongTest(t *testing.T) {
 //	flip GLOB BYTE       flips one bit of a file; BYTE -N counts from the end, and @TEXT is the position of TEXT
 //	put GLOB BYTE TEXT   overwrites bytes of a file
 //	resize GLOB SIZE     truncates a file; SIZE -N removes N bytes
+//	touch GLOB           sets the modification time of files to the current time
 //	tear DIR             simulates a torn write of the last write group of the WAL
 //	rot DIR              flips a bit in the last write group of the WAL, and erases the proof that it was durable
 //	newest DIR           sets $SEGMENT to the newest live WAL segment
@@ -105,6 +110,7 @@ func skipLongTest(t *testing.T) {
 //	healed N             checks that heal has succeeded at least N times
 //	plan FILE            sets $ID and $LOSS from a repair plan
 //	capture VAR REGEXP   sets $VAR to the first group of the match in the last command's standard output
+//	now VAR              sets $VAR to the current time
 //	half DIR ID          marks a repair as interrupted
 //	waitfor GROUP        waits until GROUP is stable
 //	overlap DIR OFFSET   copies a partition's records from OFFSET onward into a second segment
@@ -116,37 +122,65 @@ func skipLongTest(t *testing.T) {
 //	acknowledge ARGS...  acquires and acknowledges records in a share group; see cmdAcknowledge
 //	get PATH CODE TEXT   expects status CODE and a body that contains TEXT from the admin endpoint
 //
-// The race detector makes every process start slowly, so under it only the scripts run in which a node does
-// concurrent work.
+// A script in virtual time must not run chronik with exec. It has these commands instead:
+//
+//	input FILE           gives FILE to the next command as its standard input
+//	background ARGS...   starts chronik ARGS... and does not wait for it
+//	interrupt            stops that command as SIGINT does; it must exit with 0
 func TestScripts(t *testing.T) {
-	concurrent := []string{"coordinator", "node", "operate", "partition", "peer", "top"}
-	runScripts(t, func(name string) bool {
-		if testenv.Race {
-			return slices.Contains(concurrent, name)
-		}
-		return !slices.Contains(longScripts, name)
-	})
-}
-
-// longScripts are the scripts that start the most processes.
-var longScripts = []string{"doctor", "doctor_shutdown", "raft", "raft_replay", "secure", "txn_offline"}
-
-func TestLongScripts(t *testing.T) {
-	skipLongTest(t)
-	runScripts(t, func(name string) bool { return slices.Contains(longScripts, name) })
-}
-
-// runScripts runs the selected files of testdata/script.
-func runScripts(t *testing.T, isSelected func(name string) bool) {
+	if testenv.Race {
+		// The race detector is slow, so it gets only the scripts in which a node does concurrent work.
+		runWithProcesses(t, []string{"coordinator", "operate", "partition", "peer"})
+		return
+	}
+	t.Parallel()
 	files, err := filepath.Glob("testdata/script/*.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
+	others := scriptFiles(slices.Concat(costlyScripts, processScripts, longScripts))
+	files = slices.DeleteFunc(files, func(file string) bool { return slices.Contains(others, file) })
+	clitest.RunTranscripts(t, files, simulatedScriptParams)
+}
+
+// costlyScripts run in virtual time too, but take the most processor time.
+var costlyScripts = []string{"doctor", "doctor_shutdown", "secure", "txn_offline"}
+
+// TestCostlyScripts runs costlyScripts in virtual time.
+func TestCostlyScripts(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
+	clitest.RunTranscripts(t, scriptFiles(costlyScripts), simulatedScriptParams)
+}
+
+// processScripts check the real binary: its startup, signals, exit codes and the dashboard.
+var processScripts = []string{"node", "top"}
+
+// longScripts need real processes for a shell, a mount or another user.
+var longScripts = []string{
+	"full", "hostile_dir", "permissions", "pipes", "restore_no_space", "separate_clusters",
+}
+
+// TestProcessScripts runs processScripts with real processes.
+func TestProcessScripts(t *testing.T) { runWithProcesses(t, processScripts) }
+
+// TestLongScripts runs longScripts with real processes.
+func TestLongScripts(t *testing.T) {
+	skipLongTest(t)
+	runWithProcesses(t, longScripts)
+}
+
+func runWithProcesses(t *testing.T, names []string) {
 	p := scriptParams("")
-	p.Files = slices.DeleteFunc(files, func(file string) bool {
-		return !isSelected(strings.TrimSuffix(filepath.Base(file), ".txt"))
-	})
+	p.Files = scriptFiles(names)
 	runConcurrently(t, p)
+}
+
+func scriptFiles(names []string) (files []string) {
+	for _, name := range names {
+		files = append(files, filepath.Join("testdata", "script", name+".txt"))
+	}
+	return files
 }
 
 func scriptParams(dir string) testscript.Params {
@@ -168,7 +202,7 @@ func scriptParams(dir string) testscript.Params {
 			"plan": cmdPlan, "newest": cmdNewest, "overlap": cmdOverlap, "appears": cmdAppears, "hollow": cmdHollow,
 			"disk": cmdDisk, "fill": cmdFill, "heal": cmdHeal, "healed": cmdHealed, "balance": cmdBalance,
 			"half": cmdHalf, "capture": cmdCapture, "kafka-cluster": cmdKafkaCluster, "unpack": cmdUnpack,
-			"acknowledge": cmdAcknowledge,
+			"acknowledge": cmdAcknowledge, "now": cmdNow, "touch": cmdTouch,
 		},
 	}
 	maps.Copy(p.Cmds, memberCmds())
@@ -201,21 +235,44 @@ func (c *concurrentT) Run(name string, script func(testscript.T)) {
 	})
 }
 
-func cmdExits(ts *testscript.TestScript, _ bool, args []string) {
-	if len(args) < 1 {
-		ts.Fatalf("usage: exits CODE ARGS...")
+// runInScript runs a command in the directory and the environment of a script.
+func runInScript(ts *testscript.TestScript, args ...string) world.Result {
+	if simulation != nil {
+		return simulation.Exec(simulatedCommand(ts, args))
 	}
 	code := 0
 	var exit *exec.ExitError
-	if err := ts.Exec("chronik", args[1:]...); errors.As(err, &exit) {
+	if err := ts.Exec("chronik", args...); errors.As(err, &exit) {
 		code = exit.ExitCode()
 	} else if err != nil {
 		ts.Fatalf("chronik: %v", err)
 	}
-	if args[0] != strconv.Itoa(code) {
-		ts.Fatalf("chronik %s: exit %d, want %s\n%s%s", strings.Join(args[1:], " "), code, args[0],
-			ts.ReadFile("stdout"), ts.ReadFile("stderr"))
+	return world.Result{Code: code, Stdout: ts.ReadFile("stdout"), Stderr: ts.ReadFile("stderr")}
+}
+
+// keepOutput makes a result of runInScript available to the commands stdout and stderr.
+func keepOutput(ts *testscript.TestScript, r world.Result) {
+	if simulation != nil { // testscript has already kept the output of a real process
+		clitest.KeepOutput(ts, r)
 	}
+}
+
+func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
+	if len(args) < 1 {
+		ts.Fatalf("usage: exits CODE ARGS...")
+	}
+	r := runInScript(ts, args[1:]...)
+	keepOutput(ts, r)
+	if matches := args[0] == strconv.Itoa(r.Code); matches == neg {
+		ts.Fatalf("chronik %s: unexpected exit code %d\n%s", strings.Join(args[1:], " "), r.Code, r.Output())
+	}
+}
+
+func cmdNow(ts *testscript.TestScript, _ bool, args []string) {
+	if len(args) != 1 {
+		ts.Fatalf("usage: now VAR")
+	}
+	ts.Setenv(args[0], time.Now().UTC().Format(time.RFC3339Nano))
 }
 
 func cmdCapture(ts *testscript.TestScript, _ bool, args []string) {
@@ -231,7 +288,7 @@ func cmdCapture(ts *testscript.TestScript, _ bool, args []string) {
 
 // testNode is the node that the start command runs.
 type testNode struct {
-	process *harness.Process // nil while no node is running
+	process nodeProcess // nil while no node is running
 	log     string
 }
 
@@ -258,7 +315,12 @@ func cmdStart(ts *testscript.TestScript, _ bool, args []string) {
 	if n.process != nil || len(args) < 1 {
 		ts.Fatalf("usage: start DIR [ARGS...], once")
 	}
-	n.process = launchInScript(ts, append(serveArgs(args[0]), args[1:]...))
+	if simulation != nil {
+		enterScript(ts)
+		n.process = launchSimulated(append(serveArgs(args[0], world.SmallSettings...), args[1:]...))
+	} else {
+		n.process = launchInScript(ts, append(serveArgs(args[0]), args[1:]...))
+	}
 	ready, err := awaitReady(n.process)
 	ts.Check(err)
 	n.log = n.process.StartupLog()
@@ -295,7 +357,7 @@ const clientTimeout = 2 * time.Minute
 
 func cmdProduce(ts *testscript.TestScript, _ bool, args []string) {
 	topic, count := topicAndCount(ts, args)
-	client, err := kgo.NewClient(kgo.SeedBrokers(ts.Getenv("KAFKA")), kgo.DefaultProduceTopic(topic),
+	client, err := newClient(ts.Getenv("KAFKA"), kgo.DefaultProduceTopic(topic),
 		kgo.AllowAutoTopicCreation(),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
 	ts.Check(err)
@@ -310,7 +372,7 @@ func cmdProduce(ts *testscript.TestScript, _ bool, args []string) {
 
 func cmdConsume(ts *testscript.TestScript, _ bool, args []string) {
 	topic, count := topicAndCount(ts, args)
-	client, err := kgo.NewClient(kgo.SeedBrokers(ts.Getenv("KAFKA")), kgo.ConsumeTopics(topic),
+	client, err := newClient(ts.Getenv("KAFKA"), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ts.Check(err)
 	defer client.Close()
@@ -332,7 +394,7 @@ func cmdWaitFor(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) != 1 {
 		ts.Fatalf("usage: waitfor GROUP")
 	}
-	client, err := kadm.NewOptClient(kgo.SeedBrokers(ts.Getenv("KAFKA")))
+	client, err := newAdminClient(ts.Getenv("KAFKA"))
 	ts.Check(err)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
@@ -422,11 +484,25 @@ func cmdResize(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.Truncate(name, parsePosition(ts, name, args[1])))
 }
 
+func cmdTouch(ts *testscript.TestScript, _ bool, args []string) {
+	if len(args) != 1 {
+		ts.Fatalf("usage: touch GLOB")
+	}
+	names, err := filepath.Glob(ts.MkAbs(args[0]))
+	ts.Check(err)
+	if len(names) == 0 {
+		ts.Fatalf("no file matches %s", args[0])
+	}
+	for _, name := range names {
+		ts.Check(os.Chtimes(name, time.Time{}, time.Now()))
+	}
+}
+
 func cmdGet(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) != 3 {
 		ts.Fatalf("usage: get PATH CODE TEXT")
 	}
-	resp, err := http.Get("http://" + ts.Getenv("ADMIN") + args[0])
+	resp, err := adminClient().Get("http://" + ts.Getenv("ADMIN") + args[0])
 	ts.Check(err)
 	body, err := io.ReadAll(resp.Body)
 	ts.Check(errors.Join(err, resp.Body.Close()))

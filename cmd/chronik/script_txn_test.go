@@ -71,7 +71,7 @@ func cmdTransact(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	count, err := strconv.Atoi(args[2])
 	ts.Check(err)
-	client, err := kgo.NewClient(kgo.SeedBrokers(ts.Getenv("KAFKA")), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	client, err := newClient(ts.Getenv("KAFKA"), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.TransactionalID(args[0]), kgo.TransactionTimeout(10*time.Minute), kgo.ProducerLinger(0))
 	ts.Check(err)
 	defer client.Close()

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,7 +16,7 @@ import (
 // scrapeMetrics returns the value of each series in /metrics.
 func scrapeMetrics(t *testing.T, admin string) map[string]float64 {
 	t.Helper()
-	resp, err := http.Get("http://" + admin + "/metrics")
+	resp, err := adminClient().Get("http://" + admin + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,22 +61,24 @@ func scrapeStableMetrics(t *testing.T, admin string) map[string]float64 {
 // TestTopEqualsMetrics checks that `chronik top` shows the same numbers as /metrics, in JSON and as text, on a node
 // that has served traffic.
 func TestTopEqualsMetrics(t *testing.T) {
-	chronik, kafka, admin := runningNode(t)
+	t.Parallel()
+	inVirtualTime(t, testTopEqualsMetrics)
+}
+
+func testTopEqualsMetrics(t *testing.T) {
+	_, kafka, admin := runningNode(t)
 	generateTraffic(t, kafka)
 	want := scrapeStableMetrics(t, admin)
 	if want["chronik_produced_records_total"] != 60 ||
 		want[`chronik_consumer_group_lag_records{group="billing",topic="orders"}`] != 23 {
 		t.Fatalf("the traffic is not in /metrics: %v", want)
 	}
-	out, err := exec.Command(chronik, "top", "--admin", admin, "-o", "json").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustRunChronik(t, "top -o json --admin "+admin)
 	var document struct {
 		Kind string
 		Data live.Snapshot
 	}
-	if err := json.Unmarshal(out, &document); err != nil || document.Kind != "chronik/top" {
+	if err := json.Unmarshal([]byte(out), &document); err != nil || document.Kind != "chronik/top" {
 		t.Fatalf("%s: %v", out, err)
 	}
 	s := &document.Data
@@ -131,22 +131,19 @@ func TestTopEqualsMetrics(t *testing.T) {
 			t.Errorf("%s: top has %v, /metrics has %v (present: %v)", name, v, w, ok)
 		}
 	}
-	checkTopScreens(t, chronik, admin, want)
+	checkTopScreens(t, admin, want)
 }
 
 // checkTopScreens compares the text screens of top with the metrics.
-func checkTopScreens(t *testing.T, chronik, admin string, want map[string]float64) {
+func checkTopScreens(t *testing.T, admin string, want map[string]float64) {
 	t.Helper()
 	screen := func(name string) string {
 		// Without a terminal, top behaves as with --once.
-		out, err := exec.Command(chronik, "top", "--admin", admin, "--screen", name).Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if strings.ContainsRune(string(out), 0x1b) {
+		out := mustRunChronik(t, "top --admin "+admin+" --screen "+name)
+		if strings.ContainsRune(out, 0x1b) {
 			t.Errorf("escape codes in a pipe: %q", out)
 		}
-		return strings.Join(strings.Fields(string(out)), " ")
+		return strings.Join(strings.Fields(out), " ")
 	}
 	overview := screen("overview")
 	for _, text := range []string{

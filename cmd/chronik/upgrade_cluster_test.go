@@ -5,10 +5,9 @@ import (
 	"bytes"
 	"errors"
 	"flag"
-	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
+	"strings"
 	"testing"
 	"time"
 
@@ -38,66 +37,57 @@ func TestUpgradeCluster(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c := newTestCluster(t)
-			if err := errors.Join(os.CopyFS(c.dir, &r.Reader), r.Close()); err != nil {
+			dir := t.TempDir()
+			c := newCluster(t, dir)
+			kafka := strings.Join(c.Seeds, ",")
+			if err := errors.Join(os.CopyFS(dir, &r.Reader), r.Close()); err != nil {
 				t.Fatal(err)
 			}
-			want, err := os.ReadFile(filepath.Join(c.dir, servedSuffix))
+			want, err := os.ReadFile(filepath.Join(dir, servedSuffix))
 			if err != nil {
 				t.Fatal(err)
 			}
-			for node := 1; node <= 3; node++ {
-				verifyDataDir(t, filepath.Join(c.dir, fmt.Sprintf("node%d", node), "data"))
+			for _, n := range c.Nodes {
+				verifyDataDir(t, n.Dir)
 			}
-			c.start(0, 1, 2)
-			c.waitForEndOffsets()
-			if got := dumpServedData(t, c.kafka); !bytes.Equal(got, want) {
+			must(t, c.Start(c.Nodes...))
+			waitForEndOffsets(t, kafka)
+			if got := dumpServedData(t, kafka); !bytes.Equal(got, want) {
 				t.Errorf("the cluster serves %d bytes, want the %d from before the upgrade:\n%s", len(got), len(want),
 					firstDifference(got, want))
 			}
-			mustRunChronik(t, "produce orders new --bootstrap "+c.kafka)
+			mustRunChronik(t, "produce orders new --bootstrap "+kafka)
 		})
 	}
 }
 
-// testCluster is three node processes, configured by chronik cluster init-config.
-type testCluster struct {
-	t     *testing.T
-	dir   string
-	kafka string
-	nodes [3]*harness.Process
-}
-
-// newTestCluster writes the settings of three nodes.
-func newTestCluster(t *testing.T) *testCluster {
+// newCluster writes the settings of three nodes to dir. Those that still run at the end of the test are killed.
+func newCluster(t *testing.T, dir string) *harness.Cluster {
 	t.Helper()
-	dir := t.TempDir()
-	base := testenv.Ports(t, docPorts)
-	mustRunChronik(t, fmt.Sprintf("cluster init-config --dir %s --base-port %d", dir, base))
-	return &testCluster{
-		t: t, dir: dir, kafka: fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", base, base+1, base+2),
+	c, err := harness.NewCluster("chronik", dir, 3, testenv.Ports(t, docPorts))
+	must(t, err)
+	for _, n := range c.Nodes {
+		n.Settings = append([]string{keepOffsetsForever}, smallWAL...)
+		n.Timeout = nodeTimeout
 	}
-}
-
-// start starts nodes at the same time, and returns when all are ready.
-func (c *testCluster) start(indexes ...int) {
-	c.t.Helper()
-	for _, i := range indexes {
-		file := filepath.Join(c.dir, fmt.Sprintf("node%d", i+1), "chronik.properties")
-		c.nodes[i] = launch(c.t, harness.ConfigArgs(file, append([]string{keepOffsetsForever}, smallWAL...)...))
-	}
-	for _, i := range indexes {
-		if _, err := awaitReady(c.nodes[i]); err != nil {
-			c.t.Fatalf("node %d: %v", i+1, err)
+	t.Cleanup(func() {
+		c.Close()
+		if !t.Failed() {
+			return
 		}
-	}
+		for _, n := range c.Nodes {
+			log, err := os.ReadFile(n.Log.Name())
+			t.Logf("%s (%v):\n%s", n.Log.Name(), err, log)
+		}
+	})
+	return c
 }
 
 // waitForEndOffsets waits until every partition reports its end offset. A new leader does so only after its followers
 // have contacted it.
-func (c *testCluster) waitForEndOffsets() {
-	c.t.Helper()
-	ctx, client, done := connect(c.t, c.kafka)
+func waitForEndOffsets(t *testing.T, kafka string) {
+	t.Helper()
+	ctx, client, done := connect(t, kafka)
 	defer done()
 	for ctx.Err() == nil {
 		if ends, err := kadm.NewClient(client).ListEndOffsets(ctx); err == nil && ends.Error() == nil {
@@ -105,56 +95,40 @@ func (c *testCluster) waitForEndOffsets() {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	c.t.Fatal("timed out waiting for the end offsets")
-}
-
-// signalAndWait sends a signal to those of the given nodes that are running, and waits until they exit.
-func (c *testCluster) signalAndWait(signal syscall.Signal, indexes ...int) {
-	for _, i := range indexes {
-		if c.nodes[i] != nil {
-			_ = c.nodes[i].Signal(signal)
-		}
-	}
-	for _, i := range indexes {
-		if c.nodes[i] != nil {
-			if ended, _ := c.nodes[i].WaitExit(nodeTimeout); !ended {
-				c.t.Fatalf("node %d has not exited after %v", i+1, signal)
-			}
-			c.nodes[i] = nil
-		}
-	}
+	t.Fatal("timed out waiting for the end offsets")
 }
 
 // writeClusterUpgrade writes the archive of a cluster in which one node was restarted cleanly, one was killed and
 // restarted, and finally all were killed.
 func writeClusterUpgrade(t *testing.T, name string) {
-	c := newTestCluster(t)
-	c.start(0, 1, 2)
-	use := func(args string) { mustRunChronik(t, args+" --bootstrap "+c.kafka) }
+	dir := t.TempDir()
+	c := newCluster(t, dir)
+	kafka := strings.Join(c.Seeds, ",")
+	must(t, c.Start(c.Nodes...))
+	use := func(args string) { mustRunChronik(t, args+" --bootstrap "+kafka) }
 	use("topic create orders --partitions 3 --set segment.bytes=1048576 --set retention.ms=-1")
 	use("topic create payments --partitions 1 --set retention.ms=-1")
-	generateTraffic(t, c.kafka)
-	c.signalAndWait(syscall.SIGTERM, 0)
+	generateTraffic(t, kafka)
+	must(t, c.Nodes[0].Stop())
 	use("produce orders while node 1 is away")
-	c.start(0)
-	c.signalAndWait(syscall.SIGKILL, 2)
-	generateTraffic(t, c.kafka)
-	c.start(2)
+	must(t, c.Start(c.Nodes[0]))
+	must(t, c.Nodes[2].Kill())
+	generateTraffic(t, kafka)
+	must(t, c.Start(c.Nodes[2]))
 	use("produce payments the last one")
-	if err := os.WriteFile(filepath.Join(c.dir, servedSuffix), dumpServedData(t, c.kafka), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, servedSuffix), dumpServedData(t, kafka), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.signalAndWait(syscall.SIGKILL, 0, 1, 2)
+	must(t, harness.InParallel(c.Nodes, (*harness.Node).Kill))
 
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
-	for node := 1; node <= 3; node++ {
-		// The settings contain this run's addresses.
-		if err := os.Remove(filepath.Join(c.dir, fmt.Sprintf("node%d", node), "chronik.properties")); err != nil {
-			t.Fatal(err)
-		}
+	for _, n := range c.Nodes {
+		// The settings and the log contain this run's addresses.
+		must(t, os.Remove(n.Config))
+		must(t, os.Remove(n.Log.Name()))
 	}
-	if err := errors.Join(w.AddFS(os.DirFS(c.dir)), w.Close(),
+	if err := errors.Join(w.AddFS(os.DirFS(dir)), w.Close(),
 		os.WriteFile(filepath.Join(upgradeDir, "cluster", name+".zip"), out.Bytes(), 0o644)); err != nil {
 		t.Fatal(err)
 	}

@@ -78,6 +78,16 @@ func (c *Cluster) Start(nodes ...*Node) error {
 	return err
 }
 
+// Close kills the nodes that are still running, and closes their logs.
+func (c *Cluster) Close() {
+	for _, n := range c.Nodes {
+		if n.process != nil {
+			_ = n.Kill() // fails if the node has already exited
+		}
+		_ = n.Log.Close() // the lines were written without a buffer
+	}
+}
+
 // InParallel calls do for all nodes concurrently and joins the errors.
 func InParallel[N any](nodes []N, do func(N) error) error {
 	errs := make([]error, len(nodes))

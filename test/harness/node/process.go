@@ -60,6 +60,15 @@ type Ready struct {
 
 var readyAddresses = regexp.MustCompile(`^ready: kafka (\S+), admin (\S+), peer (\S+), node \d+, cluster \S+, data `)
 
+// ParseReady returns the addresses in a node's ready line. They are empty if the line has another form.
+func ParseReady(line string) Ready {
+	m := readyAddresses.FindStringSubmatch(line)
+	if m == nil {
+		return Ready{}
+	}
+	return Ready{Kafka: m[1], Admin: m[2], Peer: m[3]}
+}
+
 // Launch starts cmd and does not wait for it. It copies the standard error to log, unless that is nil. The caller must
 // end the process with Kill or Stop.
 func Launch(cmd *exec.Cmd, log *os.File) (*Process, error) {
@@ -95,9 +104,7 @@ func (p *Process) readLog(stderr io.Reader, log *os.File) (last string) {
 		p.addToStartupLog(last)
 		if strings.HasPrefix(last, "ready: ") {
 			starting = false
-			if m := readyAddresses.FindStringSubmatch(last); m != nil {
-				p.ready = Ready{Kafka: m[1], Admin: m[2], Peer: m[3]}
-			}
+			p.ready = ParseReady(last)
 			p.ready.Startup = time.Since(p.began)
 			close(p.isReady)
 		}
