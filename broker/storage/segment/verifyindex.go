@@ -155,7 +155,8 @@ func (c *indexCheck) checkEnd(size int64) {
 			Evidence: fmt.Sprintf("position %d, but no batch is left before the end at %d", e.Position, size),
 		}
 		if next := c.v.stats.NextOffset; e.Offset >= next && int64(e.Position) >= size {
-			f.Code, f.FirstOffset, f.LastOffset = finding.IndexPastEnd, &next, &e.Offset
+			last := e.Offset // a pointer into e would allocate for each of a million preallocated entries
+			f.Code, f.FirstOffset, f.LastOffset = finding.IndexPastEnd, &next, &last
 		}
 		c.v.report(f)
 		c.failed = true
