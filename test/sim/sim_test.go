@@ -55,7 +55,7 @@ func TestSeeds(t *testing.T) {
 	forEachSeed(t, func(s *simulation) {
 		s.do("cluster")
 		s.populate()
-		s.do("transact", "transform")
+		s.do("transact", "transform", "join", "join")
 		s.improvise(*stepCount, slices.Concat(basicActions, clientActions, faultActions, commandActions))
 	})
 }
