@@ -75,3 +75,24 @@ func TestHold(t *testing.T) {
 		}
 	})
 }
+
+// TestCommitDuringHold checks that virtual time advances while a caller of Commit waits for a holder, and the committer
+// waits for that caller. Otherwise this test hangs, and so does a simulation.
+func TestCommitDuringHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, err := Create(testOptions(vfstest.NewMem(1), "/wal", 5))
+		must(t, err)
+		defer l.Close()
+		synctest.Wait()
+		done := make(chan error, 2)
+		deferred := testFrame(0, 0, 10)
+		deferred.DeferCommit = true
+		l.Hold()
+		l.Append([]wal.Frame{deferred}, func(err error) { done <- err })
+		go l.Commit()
+		synctest.Wait()
+		l.Append([]wal.Frame{testFrame(0, 0, 10)}, func(err error) { done <- err })
+		must(t, <-done)
+		must(t, <-done)
+	})
+}

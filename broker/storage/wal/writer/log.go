@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/internal/waitlock"
 )
 
 // Log is a log that is open for appending. It is safe for concurrent use.
@@ -21,8 +22,8 @@ type Log struct {
 	o      Options
 	direct bool // direct I/O works; changed only by the goroutine that writes
 
-	// committing guards the writer's state below, once the committer is running.
-	committing  sync.Mutex
+	// committing guards the writer's state below, once the committer is running. Its holder may wait for a timer.
+	committing  waitlock.Mutex
 	idle        *time.Timer // triggers handleIdle
 	taken       queue       // the requests that are being written
 	active      *segment
