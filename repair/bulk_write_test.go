@@ -47,11 +47,11 @@ func appendFrames(t *testing.T, m *vfstest.Mem, frames ...wal.Frame) {
 func bulkWriteNode(t *testing.T, checkpointed, bulk int) (m *vfstest.Mem, all []string, at []logstate.BatchLocation) {
 	t.Helper()
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.large = 70_000
 	n.produce("t", 0, checkpointed, "v")
-	all, m = n.read("t", 0), n.fs
-	n.stop()
+	all, m = n.read("t", 0), n.Disk
+	n.Stop()
 	info, err := m.Stat(firstLog)
 	must(t, err)
 	pos := info.Size()
@@ -85,7 +85,7 @@ func checkOffsetsNotReused(t *testing.T, m *vfstest.Mem, all []string, first int
 		wantLoss(t, p, all, n.read("t", 0), first, end-1)
 		n.produce("t", 0, 1, "after")
 		n = startNode(t, n.kill())
-		if got := n.log("t", 0).HighWatermark() - 2; got != end {
+		if got := n.LeaderLog("t", 0).HighWatermark() - 2; got != end {
 			t.Errorf("the next record got offset %d, not %d", got, end)
 		}
 		if got := n.read("t", 0); !slices.Equal(got[first:], []string{"after0.a", "after0.b"}) {
@@ -97,7 +97,7 @@ func checkOffsetsNotReused(t *testing.T, m *vfstest.Mem, all []string, first int
 
 // startAndStop starts and cleanly stops a node on a disk, and returns the disk.
 func startAndStop(t *testing.T, m *vfstest.Mem) *vfstest.Mem {
-	startNode(t, m).stop()
+	startNode(t, m).Stop()
 	return m
 }
 
@@ -129,7 +129,7 @@ func TestLostEndKeepsItsOffsets(t *testing.T) {
 	})
 	t.Run("journalled", func(t *testing.T) {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 2)
+		n.CreateTopic("t", 2, 1)
 		n.produce("t", 0, 3, "v")
 		n.produce("t", 1, 4, "other")
 		all := n.read("t", 0)

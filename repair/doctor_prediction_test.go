@@ -29,10 +29,9 @@ func diagnoseDisk(t *testing.T, m *vfstest.Mem) (d *walinspect.Diagnosis, codes 
 func checkPrediction(t *testing.T, m *vfstest.Mem) {
 	t.Helper()
 	d, codes := diagnoseDisk(t, m)
-	b, err := openBroker(t, m.Kill())
-	if err == nil {
-		must(t, b.Close(t.Context()))
-	}
+	n := newNode(t, m.Kill())
+	err := n.Open(t.Context())
+	n.Stop()
 	if *d.Starts != (err == nil) {
 		t.Errorf("doctor finds %v and predicts starts=%t, but the startup returns %v", codes, *d.Starts, err)
 	}
@@ -45,7 +44,7 @@ func TestLostManifestKeepsPartitions(t *testing.T) {
 	flipBoth(t, m, "wal/manifest")
 	log := root + "/topics/t-0/" + segment.Log.Name(0)
 	must(t, truncate(m, log, 0))
-	if _, err := openBroker(t, m); !errors.Is(err, wal.ErrManifest) {
+	if err := newNode(t, m).Open(t.Context()); !errors.Is(err, wal.ErrManifest) {
 		t.Fatalf("the startup ends with %v", err)
 	}
 	if data, err := m.Bytes(log); err != nil || len(data) > 0 {
@@ -64,7 +63,7 @@ func TestUnlistedSegment(t *testing.T) {
 	if got := n.read("t", 0); !slices.Equal(got, all[0]) {
 		t.Errorf("the node serves %v", got)
 	}
-	n.stop()
+	n.Stop()
 	if _, codes := diagnoseDisk(t, m); len(codes) > 0 {
 		t.Errorf("after a startup, doctor finds %v", codes)
 	}
@@ -75,7 +74,7 @@ func TestUnlistedSegment(t *testing.T) {
 func TestLaggingEpochFile(t *testing.T) {
 	m, _ := histories["stopped, then killed"](t)
 	name := root + "/topics/t-0/" + segment.EpochFileName
-	startNode(t, m).stop()
+	startNode(t, m).Stop()
 	must(t, m.SetBytes(name, []byte("0\n1\n0 0\n")))
 	flipBoth(t, m, "wal/checkpoint")
 	if _, codes := diagnoseDisk(t, m); slices.Contains(codes, "log-end-unknown") {

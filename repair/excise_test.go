@@ -40,16 +40,16 @@ func without(values []string, prefixes ...string) []string {
 
 func TestExciseOneBatch(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("orders", 1)
+	n.CreateTopic("orders", 1, 1)
 	n.produce("orders", 0, 20, "old")
 	old := n.read("orders", 0)
-	n.stop()
-	stopped := n.fs.Kill()
-	n = startNode(t, n.fs)
+	n.Stop()
+	stopped := n.Disk.Kill()
+	n = startNode(t, n.Disk)
 	n.produce("orders", 0, 3, "new")
 	all := n.read("orders", 0)
-	killed := n.fs.Kill()
-	n.stop()
+	killed := n.Disk.Kill()
+	n.Stop()
 	for name, c := range map[string]struct {
 		disk *vfstest.Mem
 		hit  []string
@@ -59,7 +59,7 @@ func TestExciseOneBatch(t *testing.T) {
 		"middle and last":         {stopped, []string{"old7.", "old19."}, without(old, "old7.", "old19.")},
 		"before frames":           {killed, []string{"old7."}, without(all, "old7.")},
 		"directly before frames":  {killed, []string{"old19."}, all}, // the WAL has the last block of the file
-		"in the WAL":              {n.fs, []string{"new0.", "new2."}, all},
+		"in the WAL":              {n.Disk, []string{"new0.", "new2."}, all},
 		"in the WAL, with frames": {killed, []string{"old19."}, all},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestExciseOneBatch(t *testing.T) {
 				}
 				return PlanRepair(d)
 			})
-			end := n.log("orders", 0).HighWatermark()
+			end := n.LeaderLog("orders", 0).HighWatermark()
 			if got := n.read("orders", 0); !slices.Equal(got, c.want) || p.LossTotal != end-int64(len(c.want)) {
 				t.Fatalf("the plan loses %d of %d offsets and leaves %v\n%q", p.LossTotal, end, got, p.Summary)
 			}
@@ -83,12 +83,12 @@ func TestExciseOneBatch(t *testing.T) {
 
 func TestExciseManyFaults(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("orders", 1)
+	n.CreateTopic("orders", 1, 1)
 	n.produce("orders", 0, 100, "v")
-	n.stop()
-	intact := readAll(t, n.fs, ordersLog)
+	n.Stop()
+	intact := readAll(t, n.Disk, ordersLog)
 	for faults := 1; faults <= 50; faults += 7 {
-		rng, m := rand.New(rand.NewPCG(uint64(faults), 3)), n.fs.Kill()
+		rng, m := rand.New(rand.NewPCG(uint64(faults), 3)), n.Disk.Kill()
 		var starts []int
 		pos := 0
 		must(t, batch.Each(intact, func(h batch.Header, _ []byte) error {
@@ -125,10 +125,10 @@ func TestExciseManyFaults(t *testing.T) {
 
 func TestExciseNamesUnprovenBatches(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("orders", 1)
+	n.CreateTopic("orders", 1, 1)
 	n.produce("orders", 0, 20, "v")
-	n.stop()
-	data, pos := readAll(t, n.fs, ordersLog), 0
+	n.Stop()
+	data, pos := readAll(t, n.Disk, ordersLog), 0
 	must(t, batch.Each(slices.Clone(data), func(h batch.Header, _ []byte) error {
 		if h.BaseOffset == 4 || h.BaseOffset == 8 {
 			clear(data[pos : pos+batch.HeaderSize])
@@ -136,12 +136,12 @@ func TestExciseNamesUnprovenBatches(t *testing.T) {
 		pos += h.Size()
 		return nil
 	}))
-	must(t, n.fs.SetBytes(ordersLog, data))
+	must(t, n.Disk.SetBytes(ordersLog, data))
 	for keep, want := range map[bool]struct {
 		loss int64
 		text string
 	}{false: {6, "--keep-unproven"}, true: {4, "offsets 6 to 7: they are kept but unproven"}} {
-		p, _ := repairAndStart(t, n.fs.Kill(), func(d *Draft) error {
+		p, _ := repairAndStart(t, n.Disk.Kill(), func(d *Draft) error {
 			d.KeepUnproven = keep
 			return PlanRepair(d)
 		})
@@ -153,9 +153,9 @@ func TestExciseNamesUnprovenBatches(t *testing.T) {
 
 func TestRemoveRecords(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("orders", 1)
+	n.CreateTopic("orders", 1, 1)
 	n.produce("orders", 0, 5, "v")
-	l := n.log("orders", 0)
+	l := n.LeaderLog("orders", 0)
 	send := func(l serving.LeaderLog, sequence int32) error {
 		b := batch.NewBuilder(batch.Gzip)
 		b.Append(1, nil, []byte("poison"), nil)
@@ -185,8 +185,8 @@ func TestRemoveRecords(t *testing.T) {
 		h.ProducerID != 7 || h.LastSequence() != 0 {
 		t.Fatalf("the emptied batch has lost its producer: %+v, %v", h, err)
 	}
-	must(t, send(n.log("orders", 0), 1))
-	n.stop()
+	must(t, send(n.LeaderLog("orders", 0), 1))
+	n.Stop()
 	_, err := New(options(m), remove(7, 10))
 	wantIs(t, err, ErrNothingToDo, "no record")
 	// The WAL still has the batch with the removed record, which must not come back.

@@ -13,12 +13,12 @@ import (
 // skip the lost offsets and get all other records.
 func TestRepairSegmentGone(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1, "segment.bytes=1048576")
+	n.CreateTopic("t", 1, 1, "segment.bytes=1048576")
 	n.large = 150_000
 	n.produce("t", 0, 20, "v")
 	all := n.read("t", 0)
-	n.stop()
-	m, dir := n.fs, root+"/topics/t-0"
+	n.Stop()
+	m, dir := n.Disk, root+"/topics/t-0"
 	infos, err := m.ReadDir(dir)
 	must(t, err)
 	var logs []string

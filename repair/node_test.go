@@ -1,19 +1,15 @@
 package repair
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/cluster/serving"
-	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -22,85 +18,44 @@ import (
 	"chronik.dev/chronik/walinspect"
 )
 
-// node is a broker on an in-memory disk.
+// node is a single node without a listener.
 type node struct {
-	t  testing.TB
-	fs *vfstest.Mem
-	b  *broker.Broker
+	*brokertest.Node
+	t testing.TB
 
 	large int // size of the first record of each batch; at least 500 bytes
 }
 
-func openBroker(t testing.TB, fs *vfstest.Mem, settings ...string) (*broker.Broker, error) {
-	t.Helper()
-	cfg := config.New()
-	for _, p := range append([]string{
+// newNode returns a node on a disk, and does not start it.
+func newNode(t testing.TB, fs *vfstest.Mem, settings ...string) *node {
+	n := brokertest.NewNode(t, append([]string{
 		"chronik.journal.segment.bytes=65536", "chronik.checkpoint.bytes=1099511627776",
 		"offsets.topic.num.partitions=1", "chronik.undelete.ms=0",
-	}, settings...) {
-		must(t, cfg.SetPair(p, config.Flag, "test"))
-	}
-	return broker.Open(t.Context(), broker.Options{
-		DataDir: root, Config: cfg, FS: fs, Logger: slog.New(slog.DiscardHandler), Version: "test",
-	})
+	}, settings...)...)
+	n.Disk = fs
+	n.Options.DataDir = root
+	return &node{Node: n, t: t}
 }
 
 // startNode starts a node on a disk, and bootstraps it if the disk is empty.
 func startNode(t testing.TB, fs *vfstest.Mem, settings ...string) *node {
 	t.Helper()
-	b, err := openBroker(t, fs, settings...)
-	must(t, err)
-	n := &node{t: t, fs: fs, b: b}
-	t.Cleanup(n.stop)
-	must(t, b.SetListeners(t.Context(), []metadata.Endpoint{{Name: "PLAINTEXT", Host: "127.0.0.1", Port: 9092}}))
+	n := newNode(t, fs, settings...)
+	n.Start()
 	return n
-}
-
-// stop stops the node cleanly; a second call does nothing.
-func (n *node) stop() {
-	if n.b != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
-		if err := n.b.Close(ctx); err != nil {
-			n.t.Errorf("close: %v", err)
-		}
-		n.b = nil
-	}
 }
 
 // kill returns the disk as kill -9 would leave it, and then stops the node on its own copy.
 func (n *node) kill() *vfstest.Mem {
-	left := n.fs.Kill()
-	n.stop()
+	left := n.Disk.Kill()
+	n.Stop()
 	return left
-}
-
-func (n *node) create(topic string, partitions int32, pairs ...string) {
-	n.t.Helper()
-	configs := map[string]*string{}
-	for _, p := range pairs {
-		k, v, _ := strings.Cut(p, "=")
-		configs[k] = &v
-	}
-	r := n.b.CreateTopics(n.t.Context(), []broker.TopicSpec{
-		{Name: topic, Partitions: partitions, ReplicationFactor: 1, Configs: configs},
-	}, false)
-	if r[0].Err != nil {
-		n.t.Fatal(r[0].Err)
-	}
-}
-
-func (n *node) log(topic string, number int32) serving.LeaderLog {
-	n.t.Helper()
-	l, err := n.b.Log(topic, number)
-	must(n.t, err)
-	return l
 }
 
 // produce appends batches of two records with the values "<prefix><i>.a" and "<prefix><i>.b", and waits for each.
 func (n *node) produce(topic string, number int32, batches int, prefix string) {
 	n.t.Helper()
-	l := n.log(topic, number)
+	l := n.LeaderLog(topic, number)
 	size := max(n.large, 500)
 	for i := range batches {
 		b := batch.NewBuilder(batch.None)
@@ -129,7 +84,7 @@ func (n *node) appendRaw(l serving.LeaderLog, raw []byte) {
 // read returns the first word of every record of a partition.
 func (n *node) read(topic string, number int32) []string {
 	n.t.Helper()
-	l := n.log(topic, number)
+	l := n.LeaderLog(topic, number)
 	out := []string{}
 	for at := l.LogStart(); at < l.HighWatermark(); {
 		raw, err := l.Read(partition.ReadRequest{

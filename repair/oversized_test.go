@@ -29,7 +29,7 @@ func limitReads(fsys vfs.FS) vfs.FS {
 // startup must remove it and serve all records.
 func TestOversizedFiles(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 40, "v")
 	all := n.read("t", 0)
 	left := n.kill()
@@ -64,7 +64,7 @@ func TestOversizedFiles(t *testing.T) {
 				if info, err := m.Stat(filepath.Join(root, file)); err == nil && info.Size() == absurdSize {
 					t.Error("the startup has left the hole")
 				}
-				n.stop()
+				n.Stop()
 				mustVerify(t, m)
 			})
 		}

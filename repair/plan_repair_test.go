@@ -37,7 +37,7 @@ func damageGroup(t testing.TB, m *vfstest.Mem, lsn wal.LSN) {
 // other records.
 func TestRepairLostRange(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 2)
+	n.CreateTopic("t", 2, 1)
 	n.produce("t", 0, 10, "v")
 	n.produce("t", 1, 4, "other")
 	all, other := n.read("t", 0), n.read("t", 1)
@@ -64,19 +64,19 @@ func TestRepairLostRange(t *testing.T) {
 func offlinePartition(t *testing.T) (all []string, m *vfstest.Mem) {
 	t.Helper()
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 3, "v")
-	n.stop()
-	n = startNode(t, n.fs)
+	n.Stop()
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 10, "w")
 	all = n.read("t", 0)
 	m = n.kill()
 	damageGroup(t, m, lastGroup(t, m).Head.FirstLSN-3)
 	n = startNode(t, m)
-	if _, err := n.b.Log("t", 0); err == nil {
+	if _, err := n.Log("t", 0); err == nil {
 		t.Fatal("the partition is not offline")
 	}
-	n.stop() // the final checkpoint releases the WAL
+	n.Stop() // the final checkpoint releases the WAL
 	return all, m
 }
 
@@ -136,17 +136,17 @@ func TestRepairParkedFramesLost(t *testing.T) {
 // files are swapped. The node must start with that partition offline, and the plan must keep the other records.
 func TestRepairSizeMismatch(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 2)
+	n.CreateTopic("t", 2, 1)
 	n.produce("t", 0, 3, "v")
 	n.large = 20_000
 	n.produce("t", 0, 1, "w")
-	n.stop()
+	n.Stop()
 	name := root + "/topics/t-0/00000000000000000000.log"
-	whole, err := vfs.ReadFile(n.fs, name, 1<<20)
+	whole, err := vfs.ReadFile(n.Disk, name, 1<<20)
 	must(t, err)
 	last := 0
 	must(t, batch.Each(whole, func(h batch.Header, raw []byte) error { last = len(whole) - len(raw); return nil }))
-	n = startNode(t, n.fs)
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 2, "x")
 	n.produce("t", 1, 2, "x")
 	all, other := n.read("t", 0), n.read("t", 1)
@@ -156,11 +156,11 @@ func TestRepairSizeMismatch(t *testing.T) {
 		t.Fatal("the damage is not seen")
 	}
 	n = startNode(t, m.Kill())
-	if _, err := n.b.Log("t", 0); err == nil || !slices.Equal(n.read("t", 1), other) {
+	if _, err := n.Log("t", 0); err == nil || !slices.Equal(n.read("t", 1), other) {
 		t.Fatalf("only t-0 must be offline: %v", err)
 	}
-	n.stop()
-	for _, m := range []*vfstest.Mem{m, n.fs} {
+	n.Stop()
+	for _, m := range []*vfstest.Mem{m, n.Disk} {
 		// The length alone is restored, because the CRC shows where the batch ends.
 		p, n := repairAndStart(t, m.Kill(), PlanRepair)
 		if got := n.read("t", 0); !slices.Equal(got, all) || len(p.Loss) > 0 {
@@ -175,7 +175,7 @@ func TestRepairSizeMismatch(t *testing.T) {
 // TestRepairManifest damages both copies of the manifest.
 func TestRepairManifest(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 70, "v")
 	all := n.read("t", 0)
 	m := n.kill()
@@ -194,7 +194,7 @@ func TestRepairManifest(t *testing.T) {
 // TestRepairNothing checks that a clean directory produces no plan.
 func TestRepairNothing(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 3, "v")
 	_, err := New(options(n.kill()), PlanRepair)
 	wantIs(t, err, ErrNothingToDo, "would not change the directory")
@@ -203,7 +203,7 @@ func TestRepairNothing(t *testing.T) {
 // TestRepairAll checks that one plan repairs the HardState, the manifest and a batch in the WAL together.
 func TestRepairAll(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 10, "v")
 	all := n.read("t", 0)
 	m := n.kill()

@@ -24,15 +24,15 @@ import (
 func raftNode(t *testing.T) (left *vfstest.Mem, early map[string][]byte, all []string) {
 	t.Helper()
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("a", 1)
+	n.CreateTopic("a", 1, 1)
 	n.produce("a", 0, 3, "a")
-	n.stop()
-	early = raftFiles(t, n.fs)
-	n = startNode(t, n.fs)
-	n.create("b", 2, "retention.ms=1000000")
+	n.Stop()
+	early = raftFiles(t, n.Disk)
+	n = startNode(t, n.Disk)
+	n.CreateTopic("b", 2, 1, "retention.ms=1000000")
 	n.produce("b", 1, 4, "b")
-	n.stop()
-	n = startNode(t, n.fs)
+	n.Stop()
+	n = startNode(t, n.Disk)
 	n.produce("a", 0, 1, "a") // in its third leader epoch
 	all = n.read("b", 1)
 	return n.kill(), early, all
@@ -149,7 +149,7 @@ func raftDamages(t *testing.T, left *vfstest.Mem, early map[string][]byte) []raf
 			must(t, vfs.RemoveAll(m, root+"/raft"))
 			must(t, vfs.MkdirAll(m, root+"/raft/snapshots"))
 			n := startNode(t, vfstest.NewMem(2))
-			n.create("c", 1)
+			n.CreateTopic("c", 1, 1)
 			for name, b := range raftFiles(t, n.kill()) {
 				must(t, vfs.WriteFile(m, name, b))
 			}
@@ -167,7 +167,7 @@ func raftDamages(t *testing.T, left *vfstest.Mem, early map[string][]byte) []raf
 func TestHardState(t *testing.T) {
 	left, early, all := raftNode(t)
 	n := startNode(t, left.Kill())
-	ids := n.b.Image().NextProducerID
+	ids := n.Image().NextProducerID
 	n.kill()
 	for _, c := range raftDamages(t, left, early) {
 		t.Run(c.name, func(t *testing.T) {
@@ -187,11 +187,11 @@ func TestHardState(t *testing.T) {
 			if !strings.Contains(text, c.says) || strings.Contains(text, "a snapshot at index") == c.keeps {
 				t.Errorf("the plan says\n%s", text)
 			}
-			if r := n.b.Raft(); (c.says != "the manifest of raft/ is rebuilt" &&
+			if r := n.Raft(); (c.says != "the manifest of raft/ is rebuilt" &&
 				(r.Recovered.Term <= term || r.Recovered.Vote != 0)) || r.Term <= r.Recovered.Term {
 				t.Errorf("started with %+v; the highest term seen was %d", r.Recovered, term)
 			}
-			if next := n.b.Image().NextProducerID; c.lost != 0 && next <= ids {
+			if next := n.Image().NextProducerID; c.lost != 0 && next <= ids {
 				t.Errorf("the next producer ID is %d, but IDs up to %d were allocated", next, ids)
 			}
 			if got := n.read("b", 1); !slices.Equal(got, all) {
@@ -206,7 +206,7 @@ func TestHardState(t *testing.T) {
 func (n *node) checkServesBothTopics() {
 	n.t.Helper()
 	for _, topic := range []string{"a", "b"} {
-		if in, at := n.b.Image().Topics[topic].Partitions[0].LeaderEpoch, n.log(topic, 0).LeaderEpoch(); in != at {
+		if in, at := n.Image().Topics[topic].Partitions[0].LeaderEpoch, n.LeaderLog(topic, 0).LeaderEpoch(); in != at {
 			n.t.Errorf("%s: leader epoch %d in the metadata, %d in the log: clients would be fenced", topic, in, at)
 		}
 	}
@@ -218,7 +218,7 @@ func (n *node) checkServesBothTopics() {
 	if got := n.read("b", 0); len(got) != 4 {
 		n.t.Errorf("%d records of b-0 after a restart, 4 expected", len(got))
 	}
-	if image := n.b.Image(); len(image.Topics) != 2 {
+	if image := n.Image(); len(image.Topics) != 2 {
 		n.t.Errorf("topics %v", image.Topics)
 	}
 }

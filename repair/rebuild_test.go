@@ -68,7 +68,7 @@ var destructions = map[string]func(t testing.TB, m *vfstest.Mem){
 
 func otherNode(t testing.TB) *vfstest.Mem {
 	n := startNode(t, vfstest.NewMem(2))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 5, "other")
 	return n.kill()
 }
@@ -108,7 +108,7 @@ func flipBoth(t testing.TB, m *vfstest.Mem, base string) {
 var histories = map[string]func(t testing.TB) (m *vfstest.Mem, all map[int32][]string){
 	"killed": func(t testing.TB) (*vfstest.Mem, map[int32][]string) {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 2)
+		n.CreateTopic("t", 2, 1)
 		n.produce("t", 0, 70, "v") // more than one segment
 		n.produce("t", 1, 3, "w")
 		all := map[int32][]string{0: n.read("t", 0), 1: n.read("t", 1)}
@@ -116,22 +116,22 @@ var histories = map[string]func(t testing.TB) (m *vfstest.Mem, all map[int32][]s
 	},
 	"stopped": func(t testing.TB) (*vfstest.Mem, map[int32][]string) {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 2, "segment.bytes=1048576")
+		n.CreateTopic("t", 2, 1, "segment.bytes=1048576")
 		n.large = 400_000 // more than one segment of the partition
 		n.produce("t", 0, 7, "v")
 		n.large = 0
 		all := map[int32][]string{0: n.read("t", 0), 1: {}}
-		n.stop()
-		return n.fs, all
+		n.Stop()
+		return n.Disk, all
 	},
 	"stopped, then killed": func(t testing.TB) (*vfstest.Mem, map[int32][]string) {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 2, "segment.bytes=1048576")
+		n.CreateTopic("t", 2, 1, "segment.bytes=1048576")
 		n.large = 400_000 // more than one segment of the partition
 		n.produce("t", 0, 7, "v")
 		n.large = 0
-		n.stop()
-		n = startNode(t, n.fs)
+		n.Stop()
+		n = startNode(t, n.Disk)
 		n.produce("t", 0, 70, "x")
 		n.produce("t", 1, 2, "w")
 		n.produce("t", 0, 3, "y")
@@ -160,12 +160,12 @@ func TestRebuild(t *testing.T) {
 				}
 				checkPrediction(t, m)
 				p, n := repairAndStart(t, m, PlanRepair)
-				if id := n.b.Identity(); id != before.Identity {
+				if id := n.Identity(); id != before.Identity {
 					t.Fatalf("the identity is %+v, it was %+v", id, before.Identity)
 				}
 				for number, want := range all {
 					got := n.read("t", number)
-					served := n.log("t", number).LogEnd()
+					served := n.LeaderLog("t", number).LogEnd()
 					if !slices.Equal(got, want[:min(len(got), len(want))]) {
 						t.Fatalf("t-%d: %v is served, %v was sent", number, got, want)
 					}
@@ -176,7 +176,7 @@ func TestRebuild(t *testing.T) {
 					n.produce("t", number, 2, "after")
 				}
 				for _, l := range p.Loss {
-					if l.Topic == "t" && l.Count > 0 && l.First < n.log("t", l.Partition).LogStart() {
+					if l.Topic == "t" && l.Count > 0 && l.First < n.LeaderLog("t", l.Partition).LogStart() {
 						t.Fatalf("the plan says %+v", l)
 					}
 				}
@@ -201,7 +201,7 @@ func planLoses(p *Plan, number int32, from, n int64) bool {
 // TestRenewedWAL replaces the WAL twice and checks that each new WAL has higher LSNs than the lost one.
 func TestRenewedWAL(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 3, "v")
 	m, last := n.kill(), wal.LSN(0)
 	for round := range 2 {
@@ -231,23 +231,23 @@ func TestRebuildCheckpoint(t *testing.T) {
 		n := startNode(t, vfstest.NewMem(seed))
 		topics := []string{"a", "b"}
 		for _, name := range topics {
-			n.create(name, 2, "segment.bytes=1048576")
+			n.CreateTopic(name, 2, 1, "segment.bytes=1048576")
 		}
 		for step := range 25 {
 			name, number := topics[rng.IntN(2)], int32(rng.IntN(2))
 			switch rng.IntN(9) {
 			case 0:
-				n.stop()
-				n = startNode(t, n.fs)
+				n.Stop()
+				n = startNode(t, n.Disk)
 			case 1:
-				l := n.log(name, number)
+				l := n.LeaderLog(name, number)
 				upTo, done := l.LogStart()+rng.Int64N(l.HighWatermark()-l.LogStart()+1), make(chan error, 1)
-				n.b.DeleteRecords(t.Context(), l, upTo, func(_ int64, err error) { done <- err })
+				n.DeleteRecords(t.Context(), l, upTo, func(_ int64, err error) { done <- err })
 				must(t, <-done)
 			case 2:
 				if rng.IntN(3) == 0 {
-					must(t, n.b.DeleteTopic(t.Context(), n.b.Image().Topics[name].ID))
-					n.create(name, 2, "segment.bytes=1048576")
+					must(t, n.DeleteTopic(t.Context(), n.Image().Topics[name].ID))
+					n.CreateTopic(name, 2, 1, "segment.bytes=1048576")
 				}
 			case 3:
 				n.large = 300_000
@@ -267,7 +267,7 @@ func TestRebuildCheckpoint(t *testing.T) {
 		}
 		for _, name := range topics {
 			for number := range int32(2) {
-				a, b := m.log(name, number), n.log(name, number)
+				a, b := m.LeaderLog(name, number), n.LeaderLog(name, number)
 				want, got := m.read(name, number), n.read(name, number)
 				if back := a.LogStart() - b.LogStart(); back > 0 && back <= int64(len(got)) {
 					// All records were deleted before a shutdown. The epoch file, from which the log start offset is
@@ -282,8 +282,8 @@ func TestRebuildCheckpoint(t *testing.T) {
 				}
 			}
 		}
-		n.stop()
-		m.stop()
+		n.Stop()
+		m.Stop()
 	}
 	if !testing.Short() && visible*20 > logs { // one seed has too few logs for a ratio
 		t.Fatalf("in %d of %d logs deleted records are visible again", visible, logs)
@@ -295,22 +295,22 @@ func TestRebuildCheckpoint(t *testing.T) {
 // loss.
 func TestRolledBackCheckpoint(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 5, "v")
-	n.stop()
+	n.Stop()
 	names := []string{root + "/wal/checkpoint.0", root + "/wal/checkpoint.1"}
 	var old [][]byte
 	for _, name := range names {
-		b, err := n.fs.Bytes(name)
+		b, err := n.Disk.Bytes(name)
 		must(t, err)
 		old = append(old, slices.Clone(b))
 	}
-	n = startNode(t, n.fs)
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 70, "w")
-	n.create("u", 1)
+	n.CreateTopic("u", 1, 1)
 	n.produce("u", 0, 3, "u")
-	n.stop()
-	n = startNode(t, n.fs)
+	n.Stop()
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 3, "x")
 	all, other := n.read("t", 0), n.read("u", 0)
 	m := n.kill()
@@ -329,10 +329,10 @@ func TestRolledBackCheckpoint(t *testing.T) {
 // TestRepairLogGone removes a partition's files. The repaired log must begin with the records in the WAL.
 func TestRepairLogGone(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 5, "v")
-	n.stop()
-	n = startNode(t, n.fs)
+	n.Stop()
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 4, "w")
 	all := n.read("t", 0)
 	m := n.kill()

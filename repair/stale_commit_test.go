@@ -20,9 +20,9 @@ func TestStaleCommit(t *testing.T) {
 	for name, hasNext := range map[string]bool{"its marker is missing": false, "the next one is open": true} {
 		t.Run(name, func(t *testing.T) {
 			n := startNode(t, vfstest.NewMem(1))
-			n.create("orders", 1)
-			must(t, n.b.EnsureTransactionTopic(t.Context()))
-			orders := n.log("orders", 0)
+			n.CreateTopic("orders", 1, 1)
+			must(t, n.EnsureTransactionTopic(t.Context()))
+			orders := n.LeaderLog("orders", 0)
 			prepared := time.Now().UnixMilli()
 			stateLog := n.writeTxnStates(prepared, txn.PrepareCommit, txn.CompleteCommit, txn.Ongoing)
 			n.appendRaw(orders, transactionalBatch(t, 0))
@@ -30,13 +30,13 @@ func TestStaleCommit(t *testing.T) {
 				n.appendRaw(orders, batch.Marker{Commit: true}.Encode(prepared, staleProducer, 0))
 				n.appendRaw(orders, transactionalBatch(t, 1))
 			}
-			n.stop()
-			first, err := batch.Parse(readAll(t, n.fs, stateLog))
+			n.Stop()
+			first, err := batch.Parse(readAll(t, n.Disk, stateLog))
 			must(t, err)
-			must(t, truncate(n.fs, stateLog, int64(first.Size())))
+			must(t, truncate(n.Disk, stateLog, int64(first.Size())))
 
-			plan, n := repairAndStart(t, n.fs, PlanRepair)
-			l := n.log("orders", 0)
+			plan, n := repairAndStart(t, n.Disk, PlanRepair)
+			l := n.LeaderLog("orders", 0)
 			testenv.Eventually(t, "the last marker", func() bool { return l.LastStable() == l.HighWatermark() })
 			aborted, err := l.Aborted(0, l.HighWatermark())
 			must(t, err)
@@ -57,7 +57,7 @@ const staleProducer = 7
 func (n *node) writeTxnStates(timestamp int64, states ...txn.State) string {
 	// A coordinator that is still loading would read some of the states, and act on them.
 	testenv.Eventually(n.t, "the transaction coordinator", func() bool {
-		isLoaded, err := n.b.Transactions().Loaded()
+		isLoaded, err := n.Transactions().Loaded()
 		return isLoaded && err == nil
 	})
 	x := txn.New("billing")
@@ -67,7 +67,7 @@ func (n *node) writeTxnStates(timestamp int64, states ...txn.State) string {
 		key, value := x.Encode()
 		b := batch.NewBuilder(batch.None)
 		b.Append(timestamp, key, value, nil)
-		n.append(n.log(metadata.TransactionTopic, 0), b)
+		n.append(n.LeaderLog(metadata.TransactionTopic, 0), b)
 	}
 	return root + "/topics/" + logstate.DirName(metadata.TransactionTopic, 0) + "/" + segment.Log.Name(0)
 }

@@ -22,13 +22,13 @@ import (
 func TestTruncatePartition(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 2, "segment.bytes=1048576")
+		n.CreateTopic("t", 2, 1, "segment.bytes=1048576")
 		n.large = 150_000
 		n.produce("t", 0, 20, "v")
 		n.produce("t", 1, 5, "other")
 		if clean {
-			n.stop()
-			n = startNode(t, n.fs)
+			n.Stop()
+			n = startNode(t, n.Disk)
 			n.large = 150_000
 			n.produce("t", 0, 10, "w")
 		}
@@ -67,11 +67,11 @@ func TestTruncatePartition(t *testing.T) {
 // TestTruncatePartitionFiles checks that no file for offsets after the truncation point remains.
 func TestTruncatePartitionFiles(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1, "segment.bytes=1048576")
+	n.CreateTopic("t", 1, 1, "segment.bytes=1048576")
 	n.large = 150_000
 	n.produce("t", 0, 20, "v")
-	n.stop()
-	m := n.fs
+	n.Stop()
+	m := n.Disk
 	p := newPlan(t, m, func(d *Draft) error { return TruncatePartition(d, "t", 0, 10) })
 	_, err := Apply(ApplyOptions{FS: m, Dir: root, AcceptLoss: &p.LossTotal}, p)
 	must(t, err)
@@ -87,7 +87,7 @@ func TestTruncatePartitionFiles(t *testing.T) {
 
 func TestTruncatePartitionRefuses(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 5, "v")
 	m := n.kill()
 	for text, verb := range map[string]func(*Draft) error{
@@ -107,8 +107,8 @@ func TestTruncatePartitionRefuses(t *testing.T) {
 // that apply again.
 func TestTruncateGroupOffsets(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	must(t, n.b.EnsureOffsetsTopic(t.Context()))
-	l := n.log(metadata.OffsetsTopic, 0)
+	must(t, n.EnsureOffsetsTopic(t.Context()))
+	l := n.LeaderLog(metadata.OffsetsTopic, 0)
 	start := l.LogEnd()
 	for i, c := range []struct {
 		group  string
@@ -135,7 +135,7 @@ func TestTruncateGroupOffsets(t *testing.T) {
 	}
 
 	// A commit that is read from a damaged batch is not stated as a fact.
-	startNode(t, m).stop()
+	startNode(t, m).Stop()
 	corruptText(t, m, root+"/topics/"+metadata.OffsetsTopic+"-0/"+segment.Log.Name(0), "new")
 	if damaged := newPlan(t, m, PlanRepair).GroupOffsets; len(damaged) != 1 || !damaged[0].Unverified ||
 		p.GroupOffsets[0].Unverified {

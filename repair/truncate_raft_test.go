@@ -13,13 +13,13 @@ import (
 // their effects.
 func TestTruncateRaft(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 3, "v")
 	all := n.read("t", 0)
-	before := n.b.Raft()
+	before := n.Raft()
 	days := "86400000"
 	for range 2 { // the second entry records that the first is committed
-		must(t, n.b.AlterConfigs(t.Context(), 2, "t", []config.Op{{Key: "retention.ms", Value: &days}}, false))
+		must(t, n.AlterConfigs(t.Context(), 2, "t", []config.Op{{Key: "retention.ms", Value: &days}}, false))
 	}
 	m := n.kill()
 	index := before.LastIndex + 1
@@ -29,16 +29,16 @@ func TestTruncateRaft(t *testing.T) {
 		len(p.NeedsAccept) != 1 {
 		t.Fatalf("%+v %q", p.Loss, p.NeedsAccept)
 	}
-	if now := n.b.Raft(); now.Term <= before.Term+1 { // startup alone raises the term by one
+	if now := n.Raft(); now.Term <= before.Term+1 { // startup alone raises the term by one
 		t.Fatalf("term %d after removing committed entries in term %d", now.Term, before.Term)
 	}
-	if n.b.Image().Topics["t"].Configs["retention.ms"] != "" {
+	if n.Image().Topics["t"].Configs["retention.ms"] != "" {
 		t.Fatal("the removed command is still in effect")
 	}
 	if got := n.read("t", 0); !slices.Equal(got, all) {
 		t.Fatalf("%d records are served", len(got))
 	}
-	n.create("u", 1)
+	n.CreateTopic("u", 1, 1)
 	n.produce("u", 0, 2, "w")
 	n.produce("t", 0, 2, "w")
 	m = n.kill()
@@ -51,15 +51,15 @@ func TestTruncateRaft(t *testing.T) {
 // TestTruncateRaftRefuses checks that entries on which data on the disk depends cannot be removed.
 func TestTruncateRaftRefuses(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	first := n.b.Raft().LastIndex + 1
-	n.create("t", 1)
-	deleted := n.b.Raft().LastIndex + 1
-	n.create("gone", 1)
+	first := n.Raft().LastIndex + 1
+	n.CreateTopic("t", 1, 1)
+	deleted := n.Raft().LastIndex + 1
+	n.CreateTopic("gone", 1, 1)
 	n.produce("t", 0, 1, "v")
-	producers := n.b.Raft().LastIndex + 1
-	_, err := n.b.NextProducerID(t.Context())
+	producers := n.Raft().LastIndex + 1
+	_, err := n.NextProducerID(t.Context())
 	must(t, err)
-	last := n.b.Raft().LastIndex
+	last := n.Raft().LastIndex
 	m := n.kill()
 	for index, text := range map[uint64]string{
 		first: "has partitions on disk", deleted: "topic gone has partitions on disk", producers: "producer IDs", 1: "",
@@ -74,7 +74,7 @@ func TestTruncateRaftRefuses(t *testing.T) {
 	wantIs(t, err, ErrNothingToDo, "ends at index")
 	m = m.Kill()
 	n = startNode(t, m)
-	must(t, n.b.DeleteTopic(t.Context(), n.b.Image().Topics["gone"].ID))
+	must(t, n.DeleteTopic(t.Context(), n.Image().Topics["gone"].ID))
 	m = n.kill()
 	_, err = New(options(m), func(d *Draft) error { return TruncateRaft(d, last+1) })
 	wantIs(t, err, ErrRefused, "whose partitions may already be gone")

@@ -45,7 +45,7 @@ func batchLSNs(t testing.TB, fs vfs.FS, topic string) (lsns []wal.LSN, inv *insp
 // lists the others as lost, and that the removed LSNs are not reused.
 func TestTruncateAt(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 70, "v") // more than one segment
 	all := n.read("t", 0)
 	left := n.kill()
@@ -83,10 +83,10 @@ func TestTruncateAt(t *testing.T) {
 // TestTruncateBehindCheckpoint checks that checkpointed records survive a truncation of the WAL.
 func TestTruncateBehindCheckpoint(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 10, "v")
-	n.stop() // with a checkpoint
-	n = startNode(t, n.fs)
+	n.Stop() // with a checkpoint
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 5, "w")
 	all := n.read("t", 0)
 	left := n.kill()
@@ -104,16 +104,16 @@ func TestTruncateBehindCheckpoint(t *testing.T) {
 // partition that only the metadata still lists.
 func TestTruncateBehindLogs(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
-	n.create("short", 1)
+	n.CreateTopic("t", 1, 1)
+	n.CreateTopic("short", 1, 1)
 	n.produce("t", 0, 10, "v")
 	n.produce("short", 0, 5, "s")
-	early, _ := batchLSNs(t, n.fs, "t")
-	n.create("u", 2)
+	early, _ := batchLSNs(t, n.Disk, "t")
+	n.CreateTopic("u", 2, 1)
 	n.produce("u", 0, 20, "u")
 	n.produce("t", 0, 30, "w")
-	must(t, n.log("t", 0).Flush())
-	must(t, n.log("u", 0).Flush())
+	must(t, n.LeaderLog("t", 0).Flush())
+	must(t, n.LeaderLog("u", 0).Flush())
 	n.produce("t", 0, 7, "x")
 	n.produce("u", 0, 3, "x")
 	n.produce("short", 0, 2, "x")
@@ -151,9 +151,9 @@ func TestTruncateBehindLogs(t *testing.T) {
 // records that the repair keeps must survive a later power loss.
 func TestLostPages(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 30, "v")
-	must(t, n.log("t", 0).Flush())
+	must(t, n.LeaderLog("t", 0).Flush())
 	all := n.read("t", 0)
 	m := n.kill()
 	disk := vfstest.NewFaulty(m)
@@ -174,7 +174,7 @@ func TestLostPages(t *testing.T) {
 // TestSettleParts checks that Apply first syncs every subdirectory, because each may be on a separate volume.
 func TestSettleParts(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 30, "v")
 	m := n.kill()
 	lsns, _ := batchLSNs(t, m, "t")
@@ -193,7 +193,7 @@ func TestSettleParts(t *testing.T) {
 // TestTruncateTail checks that the WAL is truncated at the first ambiguous byte.
 func TestTruncateTail(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 9, "v")
 	left, all := n.killAfterLastBatch("t")
 	if _, err := New(options(left), TruncateTail); !errors.Is(err, ErrNothingToDo) {
@@ -224,7 +224,7 @@ func TestTruncateTorn(t *testing.T) {
 	// Zeros are the previous content only of a growing segment. Now and then the batch goes into a prewritten one.
 	for isGrowing := false; !isGrowing; {
 		n := startNode(t, vfstest.NewMem(1))
-		n.create("t", 1)
+		n.CreateTopic("t", 1, 1)
 		n.produce("t", 0, 3, "v")
 		n.large = 20_000
 		left, all = n.killAfterLastBatch("t")
@@ -256,13 +256,13 @@ func TestTruncateTorn(t *testing.T) {
 // that the batch was durable. earlier are the records before it.
 func (n *node) killAfterLastBatch(topic string) (left *vfstest.Mem, earlier []string) {
 	n.t.Helper()
-	defer n.stop()
+	defer n.Stop()
 	// After a new WAL segment has begun, the manifest is stored in the background with the durable LSN of that moment.
 	// If that was after the batch, another batch is needed.
 	for {
 		earlier = n.read(topic, 0)
 		n.produce(topic, 0, 1, "last")
-		left = n.fs.Kill()
+		left = n.Disk.Kill()
 		last, withoutMarker := lastGroup(n.t, left), left.Kill()
 		must(n.t, write(withoutMarker, last.File, last.Offset+last.Size, strings.Repeat("\x00", wal.BlockSize)))
 		if _, inv := batchLSNs(n.t, withoutMarker, topic); inv.DurableLSN < last.Head.FirstLSN {
@@ -288,12 +288,12 @@ func lastGroup(t testing.TB, fs vfs.FS) inspector.Group {
 // gone.
 func TestTruncateThatHarms(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 5, "v")
-	n.stop()
-	n = startNode(t, n.fs)
-	_, inv := batchLSNs(t, n.fs, "t")
-	must(t, n.b.DeleteTopic(t.Context(), n.b.Image().Topics["t"].ID))
+	n.Stop()
+	n = startNode(t, n.Disk)
+	_, inv := batchLSNs(t, n.Disk, "t")
+	must(t, n.DeleteTopic(t.Context(), n.Image().Topics["t"].ID))
 	m := n.kill()
 	before := treeHash(t, m)
 	_, err := New(options(m), func(d *Draft) error { return TruncateWAL(d, inv.Highest+1) })
@@ -306,7 +306,7 @@ func TestTruncateThatHarms(t *testing.T) {
 // TestCrashInTruncate crashes a WAL truncation at every call, and checks that it can be finished or undone.
 func TestCrashInTruncate(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 6, "v")
 	all := n.read("t", 0)
 	m := n.kill().CrashMode(rand.New(rand.NewPCG(1, 1)), vfstest.All) // all of it is durable
@@ -328,7 +328,7 @@ func TestCrashInTruncate(t *testing.T) {
 			if got := again.read("t", 0); !slices.Equal(got, all[:6]) {
 				t.Fatalf("%s after %d calls: %d records are served", how, n, len(got))
 			}
-			again.stop()
+			again.Stop()
 		}
 	})
 }

@@ -18,11 +18,11 @@ import (
 // groups that hold them.
 func killedWithGroups(t *testing.T) (m *vfstest.Mem, all []string, groups []inspector.Group) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 40, "v")
 	all = n.read("t", 0)
 	testenv.Eventually(t, "the manifest to list the newest segment", func() bool {
-		disk := n.fs.Kill()
+		disk := n.Disk.Kill()
 		remove(t, disk, newestSegment(t, disk))
 		inv, err := inspector.Inspect(inspector.Options{FS: disk, Dir: root + "/wal", Kind: wal.KindWAL}, nil)
 		return err == nil && inv.MissingTailFile() != ""
@@ -49,7 +49,7 @@ func TestRepairShortInnerSegment(t *testing.T) {
 		t.Run(fmt.Sprint("started=", started), func(t *testing.T) {
 			m := m.Kill()
 			if started {
-				startNode(t, m).stop()
+				startNode(t, m).Stop()
 			}
 			p, n := repairAndStart(t, m, PlanRepair)
 			wantLoss(t, p, all, n.read("t", 0), int64(2*next-4), int64(2*next-1))
@@ -92,9 +92,9 @@ func TestRepairUnprovenEnd(t *testing.T) {
 // TestRepairManifestAfterShutdown removes the manifest and the segment that followed a clean shutdown.
 func TestRepairManifestAfterShutdown(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))
-	n.create("t", 1)
-	n.stop()
-	n = startNode(t, n.fs)
+	n.CreateTopic("t", 1, 1)
+	n.Stop()
+	n = startNode(t, n.Disk)
 	n.produce("t", 0, 1, "v")
 	m := n.kill()
 	newest := newestSegment(t, m)
@@ -117,7 +117,7 @@ func TestRepairAfterStartupWithUnprovenEnd(t *testing.T) {
 			damageGroup(t, m, groups[3].Head.FirstLSN)
 		}
 		must(t, truncate(m, groups[len(groups)-1].File, 0))
-		startNode(t, m).stop()
+		startNode(t, m).Stop()
 		p, _ := repairAndStart(t, m, PlanRepair)
 		if !slices.ContainsFunc(p.Loss, func(l finding.Loss) bool {
 			return l.Topic == "t" && l.Count == finding.LossUnknown
@@ -131,10 +131,10 @@ func TestRepairAfterStartupWithUnprovenEnd(t *testing.T) {
 // Nothing shows whether other groups followed the checkpoint.
 func TestRepairSegmentLostBeforeCheckpoint(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1), "chronik.checkpoint.interval.ms=10")
-	n.create("t", 1)
+	n.CreateTopic("t", 1, 1)
 	n.produce("t", 0, 1, "v")
 	testenv.Eventually(t, "a checkpoint", func() bool {
-		c, _, err := logstate.LoadCheckpoint(n.fs, root, n.b.Identity().DirectoryID)
+		c, _, err := logstate.LoadCheckpoint(n.Disk, root, n.Identity().DirectoryID)
 		return err == nil && len(c.Partitions) == 1 && c.Partitions[0].End == 2
 	})
 	killed := n.kill()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -147,22 +148,26 @@ func TestDisjointDamageLosesNothing(t *testing.T) {
 }
 
 func TestMissingFilesAreTakenFromOtherReplicas(t *testing.T) {
-	disk := loadCluster(t)
-	want := listBatches(t, disk, "/kafka1/codec-none-0")
-	must(t, disk.Remove("/kafka1/codec-none-0/"+segment.Log.Name(0)))
-	must(t, disk.Remove("/kafka2/codec-none-0/"+segment.Log.Name(65)))
-	must(t, disk.Remove("/kafka3/codec-none-0/"+segment.Log.Name(150)))
-	must(t, vfs.RemoveAll(disk, "/kafka1/headers-0"))
-	for _, name := range disk.Files() {
-		if strings.HasPrefix(name, "/kafka1/__cluster_metadata-0/") && strings.HasSuffix(name, ".checkpoint") {
-			must(t, disk.Flip(name, 100, 1))
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		disk := loadCluster(t)
+		want := listBatches(t, disk, "/kafka1/codec-none-0")
+		must(t, disk.Remove("/kafka1/codec-none-0/"+segment.Log.Name(0)))
+		must(t, disk.Remove("/kafka2/codec-none-0/"+segment.Log.Name(65)))
+		must(t, disk.Remove("/kafka3/codec-none-0/"+segment.Log.Name(150)))
+		must(t, vfs.RemoveAll(disk, "/kafka1/headers-0"))
+		for _, name := range disk.Files() {
+			if strings.HasPrefix(name, "/kafka1/__cluster_metadata-0/") && strings.HasSuffix(name, ".checkpoint") {
+				must(t, disk.Flip(name, 100, 1))
+			}
 		}
-	}
-	importAll(t, disk, false, brokers...)
-	if !slices.EqualFunc(rawBatches(listBatches(t, disk, out+"/topics/codec-none-0")), rawBatches(want), bytes.Equal) {
-		t.Error("codec-none-0 differs")
-	}
-	compareWithExpected(t, disk, startNode(t, disk))
+		importAll(t, disk, false, brokers...)
+		if !slices.EqualFunc(rawBatches(listBatches(t, disk, out+"/topics/codec-none-0")), rawBatches(want),
+			bytes.Equal) {
+			t.Error("codec-none-0 differs")
+		}
+		compareWithExpected(t, disk, startNode(t, disk))
+	})
 }
 
 // visibleOffsets returns the offsets that a read_committed consumer gets, if open transactions are aborted.
@@ -275,48 +280,54 @@ func TestTornTailAndLegacyMessages(t *testing.T) {
 // The log has lost its end, from the last commit marker on. The coordinator still knows the decision, and a group has
 // an offset in the lost part.
 func TestCommitIsFinishedAndOffsetsAreCapped(t *testing.T) {
-	disk := loadCluster(t)
-	removeCheckpoints(t, disk, brokers[0])
-	log := listBatches(t, disk, "/kafka1/transactions-1")
-	last := 0
-	for i, b := range log {
-		if m, ok := batch.ParseMarker(b.raw); ok && m.Commit {
-			last = i
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		disk := loadCluster(t)
+		removeCheckpoints(t, disk, brokers[0])
+		log := listBatches(t, disk, "/kafka1/transactions-1")
+		last := 0
+		for i, b := range log {
+			if m, ok := batch.ParseMarker(b.raw); ok && m.Commit {
+				last = i
+			}
 		}
-	}
-	setLog(t, disk, "/kafka1/transactions-1", rawBatches(log[:last])...)
-	setLog(t, disk, "/kafka1/codec-gzip-0", listBatches(t, disk, "/kafka1/codec-gzip-0")[0].raw)
-	importAll(t, disk, false, brokers[0])
-	n := startNode(t, disk)
-	n.waitForAborts(t)
-	var got []int64
-	for _, r := range n.read(t, "transactions", kgo.ReadCommitted())[1] {
-		got = append(got, r.Offset)
-	}
-	if want := visibleOffsets(log[:last+1]); !slices.Equal(got, want) {
-		t.Errorf("the committed offsets are %v, want %v", got, want)
-	}
-	offsets, err := n.admin.FetchOffsets(n.ctx, "billing-service-98")
-	must(t, err)
-	end := listBatches(t, disk, "/kafka1/codec-gzip-0")[0].LastOffset() + 1
-	if o := offsets["codec-gzip"][0]; o.At != end || end >= 98 {
-		t.Errorf("the group has offset %d, want the log end %d", o.At, end)
-	}
+		setLog(t, disk, "/kafka1/transactions-1", rawBatches(log[:last])...)
+		setLog(t, disk, "/kafka1/codec-gzip-0", listBatches(t, disk, "/kafka1/codec-gzip-0")[0].raw)
+		importAll(t, disk, false, brokers[0])
+		n := startNode(t, disk)
+		n.waitForAborts(t)
+		var got []int64
+		for _, r := range n.read(t, "transactions", kgo.ReadCommitted())[1] {
+			got = append(got, r.Offset)
+		}
+		if want := visibleOffsets(log[:last+1]); !slices.Equal(got, want) {
+			t.Errorf("the committed offsets are %v, want %v", got, want)
+		}
+		offsets, err := n.admin.FetchOffsets(n.ctx, "billing-service-98")
+		must(t, err)
+		end := listBatches(t, disk, "/kafka1/codec-gzip-0")[0].LastOffset() + 1
+		if o := offsets["codec-gzip"][0]; o.At != end || end >= 98 {
+			t.Errorf("the group has offset %d, want the log end %d", o.At, end)
+		}
+	})
 }
 
 func TestWithoutKraftLog(t *testing.T) {
-	disk := loadCluster(t)
-	for _, dir := range brokers {
-		must(t, vfs.RemoveAll(disk, dir+"/"+kraftLog.String()))
-	}
-	must(t, disk.Mkdir("/kafka1/gone-0.0123456789abcdef0123456789abcdef-delete"))
-	report := importAll(t, disk, false, brokers...)
-	n := startNode(t, disk)
-	if got := fmt.Sprint(report.Topics, n.Image().Topics["compacted"].Configs); got !=
-		"12 map[cleanup.policy:delete retention.bytes:-1 retention.ms:-1]" {
-		t.Errorf("got %s", got)
-	}
-	compareWithExpected(t, disk, n)
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		disk := loadCluster(t)
+		for _, dir := range brokers {
+			must(t, vfs.RemoveAll(disk, dir+"/"+kraftLog.String()))
+		}
+		must(t, disk.Mkdir("/kafka1/gone-0.0123456789abcdef0123456789abcdef-delete"))
+		report := importAll(t, disk, false, brokers...)
+		n := startNode(t, disk)
+		if got := fmt.Sprint(report.Topics, n.Image().Topics["compacted"].Configs); got !=
+			"12 map[cleanup.policy:delete retention.bytes:-1 retention.ms:-1]" {
+			t.Errorf("got %s", got)
+		}
+		compareWithExpected(t, disk, n)
+	})
 }
 
 // A broker that was down when a topic was created again still has the old one.
@@ -375,7 +386,9 @@ func TestPowerFailure(t *testing.T) {
 		_, err = datadir.Inspect(disk, out)
 		if complete || err == nil || (hasData && !errors.Is(err, datadir.ErrUnfinishedCopy)) {
 			verifyClean(t, disk)
-			t.Run("start", func(t *testing.T) { startNode(t, disk) })
+			n := newNode(t, disk)
+			n.Start()
+			n.Stop()
 			verifyClean(t, disk)
 		}
 	}

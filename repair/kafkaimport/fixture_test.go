@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"log/slog"
-	"net"
 	"os"
 	"slices"
 	"testing"
@@ -18,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/broker"
-	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/kafka"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
@@ -50,38 +48,35 @@ func loadCluster(t testing.TB) *vfstest.Mem {
 
 // node is a running node on the imported directory.
 type node struct {
-	*broker.Broker
-	address string
-	admin   *kadm.Client
-	ctx     context.Context
+	*brokertest.Node
+	admin *kadm.Client
+	ctx   context.Context
 }
 
+// newNode returns a node on the imported directory, and does not start it.
+func newNode(t *testing.T, disk *vfstest.Mem) *brokertest.Node {
+	n := brokertest.NewNode(t, "log.dirs="+out)
+	n.Disk = disk
+	n.Options.DataDir = out
+	return n
+}
+
+// startNode starts a node that serves clients. It needs virtual time.
 func startNode(t *testing.T, disk *vfstest.Mem) *node {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
-	cfg := config.New()
-	for key, value := range map[string]string{"log.dirs": out, "chronik.journal.segment.bytes": "1048576"} {
-		must(t, cfg.Set(key, value, config.Flag, "test"))
-	}
-	b, err := broker.Open(ctx, broker.Options{
-		DataDir: out, Config: cfg, FS: disk, Logger: slog.New(slog.DiscardHandler), Version: "test",
-	})
+	n := &node{Node: newNode(t, disk), ctx: ctx}
+	n.NewServer = func(b *broker.Broker) brokertest.Server { return kafka.New(b, kafka.Options{}) }
+	n.Start()
+	n.admin = kadm.NewClient(n.newClient(t))
+	return n
+}
+
+func (n *node) newClient(t *testing.T) *kgo.Client {
+	client, err := kgo.NewClient(brokertest.ClientOptions(kgo.SeedBrokers(n.Address()))...)
 	must(t, err)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	must(t, b.SetListeners(ctx, []metadata.Endpoint{
-		{Name: "PLAINTEXT", Host: "127.0.0.1", Port: uint16(l.Addr().(*net.TCPAddr).Port)},
-	}))
-	server := kafka.New(b, kafka.Options{})
-	go func() { _ = server.ServeNamed("PLAINTEXT", l) }()
-	client, err := kgo.NewClient(kgo.SeedBrokers(l.Addr().String()))
-	must(t, err)
-	t.Cleanup(func() {
-		client.Close()
-		_ = server.Shutdown(t.Context()) // the context is canceled by now, so connections are not drained
-		must(t, b.Close(context.Background()))
-	})
-	return &node{Broker: b, address: l.Addr().String(), admin: kadm.NewClient(client), ctx: ctx}
+	t.Cleanup(client.Close)
+	return client
 }
 
 // waitForAborts waits until no transaction is open.
@@ -98,9 +93,9 @@ func (n *node) waitForAborts(t *testing.T) {
 // read returns the records of a topic by partition.
 func (n *node) read(t *testing.T, topic string, level kgo.IsolationLevel) map[int32][]*kgo.Record {
 	records := map[int32][]*kgo.Record{}
-	must(t, ledger.ReadAll(n.ctx, n.admin, []string{n.address}, topic, func(r *kgo.Record) {
+	must(t, ledger.ReadAll(n.ctx, n.admin, []string{n.Address()}, topic, func(r *kgo.Record) {
 		records[r.Partition] = append(records[r.Partition], r)
-	}, kgo.FetchIsolationLevel(level), kgo.FetchMaxWait(10*time.Millisecond)))
+	}, brokertest.ClientOptions(kgo.FetchIsolationLevel(level), kgo.FetchMaxWait(10*time.Millisecond))...))
 	return records
 }
 
@@ -207,77 +202,83 @@ func compareWithExpected(t *testing.T, disk *vfstest.Mem, n *node) {
 }
 
 func TestFixtureEqualsExpected(t *testing.T) {
-	source := loadCluster(t)
+	t.Parallel()
 	for name, dirs := range map[string][]string{"all": brokers, "killed": brokers[:1], "clean": brokers[2:]} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			disk := source.Kill()
-			// The stopped broker has left the ISRs, so it cannot be known that its replicas are complete.
-			report, err := Run(Options{FS: disk, Dirs: dirs, Out: out, NodeID: 1, SkipDamaged: name == "clean"})
-			must(t, err)
-			if stale := len(report.Lost) > 0; stale != (name == "clean") {
-				t.Errorf("lost: %v", report.Lost)
-			}
-			verifyClean(t, disk)
-			compareWithExpected(t, disk, startNode(t, disk))
+			brokertest.Run(t, func(t *testing.T) {
+				disk := loadCluster(t)
+				// The stopped broker has left the ISRs, so it cannot be known that its replicas are complete.
+				report, err := Run(Options{FS: disk, Dirs: dirs, Out: out, NodeID: 1, SkipDamaged: name == "clean"})
+				must(t, err)
+				if stale := len(report.Lost) > 0; stale != (name == "clean") {
+					t.Errorf("lost: %v", report.Lost)
+				}
+				verifyClean(t, disk)
+				compareWithExpected(t, disk, startNode(t, disk))
+			})
 		})
 	}
 }
 
 func TestOtherFixture(t *testing.T) {
+	t.Parallel()
 	if *otherFixture == "" {
 		t.Skip("needs -fixture")
 	}
-	disk := kafkafixture.LoadFS(t, os.DirFS(*otherFixture))
-	_, err := Run(Options{FS: disk, Dirs: []string{"/log-dir"}, Out: out, NodeID: 1})
-	must(t, err)
-	verifyClean(t, disk)
-	compareWithExpected(t, disk, startNode(t, disk))
+	brokertest.Run(t, func(t *testing.T) {
+		disk := kafkafixture.LoadFS(t, os.DirFS(*otherFixture))
+		_, err := Run(Options{FS: disk, Dirs: []string{"/log-dir"}, Out: out, NodeID: 1})
+		must(t, err)
+		verifyClean(t, disk)
+		compareWithExpected(t, disk, startNode(t, disk))
+	})
 }
 
 func TestMetadataIsImported(t *testing.T) {
-	disk := loadCluster(t)
-	_, err := Run(Options{FS: disk, Dirs: brokers, Out: out, NodeID: 1})
-	must(t, err)
-	n := startNode(t, disk)
-	image := n.Image()
-	recreated, defaults := image.Topics["recreated"], image.BrokerConfigs[metadata.DefaultBroker]
-	text, err := disk.Bytes("/kafka1/recreated-0/partition.metadata")
-	must(t, err)
-	imported, err := disk.Bytes(out + "/topics/recreated-0/partition.metadata")
-	must(t, err)
-	for _, c := range []struct{ what, got, want string }{
-		{"topic ID", string(imported), string(text)},
-		{"settings", fmt.Sprint(len(recreated.Partitions), recreated.Configs),
-			"1 map[max.message.bytes:2000000 min.insync.replicas:2]"},
-		{"defaults", defaults[retentionKey] + " " + defaults["message.max.bytes"], "-1 3000000"},
-		{"group settings", fmt.Sprint(image.GroupConfigs), "map[group-1:map[consumer.session.timeout.ms:50000]]"},
-		{"ACLs", fmt.Sprint(image.ACLs.All()), fmt.Sprint(acl.NewList([]acl.Binding{
-			{Resource: acl.Topic, Pattern: acl.Prefixed, Name: "codec-", Principal: "User:alice", Host: "*",
-				Operation: acl.Read, Permission: acl.Allow},
-			{Resource: acl.Topic, Pattern: acl.Literal, Name: "codec-lz4", Principal: "User:alice", Host: "*",
-				Operation: acl.Read, Permission: acl.Deny},
-			{Resource: acl.Group, Pattern: acl.Literal, Name: "*", Principal: "User:bob", Host: "*",
-				Operation: acl.All, Permission: acl.Allow},
-		}).All())},
-		{"quotas", fmt.Sprint(image.Quotas), fmt.Sprint(map[metadata.QuotaEntity]map[string]float64{
-			{User: metadata.QuotaName{IsSet: true, Name: "alice"}}:   {"producer_byte_rate": 1e6},
-			{Client: metadata.QuotaName{IsSet: true, Default: true}}: {"consumer_byte_rate": 5e7},
-		})},
-		{"users", fmt.Sprint(len(image.Credentials)), "2"},
-	} {
-		if c.got != c.want {
-			t.Errorf("%s: got %s, want %s", c.what, c.got, c.want)
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		disk := loadCluster(t)
+		_, err := Run(Options{FS: disk, Dirs: brokers, Out: out, NodeID: 1})
+		must(t, err)
+		n := startNode(t, disk)
+		image := n.Image()
+		recreated, defaults := image.Topics["recreated"], image.BrokerConfigs[metadata.DefaultBroker]
+		text, err := disk.Bytes("/kafka1/recreated-0/partition.metadata")
+		must(t, err)
+		imported, err := disk.Bytes(out + "/topics/recreated-0/partition.metadata")
+		must(t, err)
+		for _, c := range []struct{ what, got, want string }{
+			{"topic ID", string(imported), string(text)},
+			{"settings", fmt.Sprint(len(recreated.Partitions), recreated.Configs),
+				"1 map[max.message.bytes:2000000 min.insync.replicas:2]"},
+			{"defaults", defaults[retentionKey] + " " + defaults["message.max.bytes"], "-1 3000000"},
+			{"group settings", fmt.Sprint(image.GroupConfigs), "map[group-1:map[consumer.session.timeout.ms:50000]]"},
+			{"ACLs", fmt.Sprint(image.ACLs.All()), fmt.Sprint(acl.NewList([]acl.Binding{
+				{Resource: acl.Topic, Pattern: acl.Prefixed, Name: "codec-", Principal: "User:alice", Host: "*",
+					Operation: acl.Read, Permission: acl.Allow},
+				{Resource: acl.Topic, Pattern: acl.Literal, Name: "codec-lz4", Principal: "User:alice", Host: "*",
+					Operation: acl.Read, Permission: acl.Deny},
+				{Resource: acl.Group, Pattern: acl.Literal, Name: "*", Principal: "User:bob", Host: "*",
+					Operation: acl.All, Permission: acl.Allow},
+			}).All())},
+			{"quotas", fmt.Sprint(image.Quotas), fmt.Sprint(map[metadata.QuotaEntity]map[string]float64{
+				{User: metadata.QuotaName{IsSet: true, Name: "alice"}}:   {"producer_byte_rate": 1e6},
+				{Client: metadata.QuotaName{IsSet: true, Default: true}}: {"consumer_byte_rate": 5e7},
+			})},
+			{"users", fmt.Sprint(len(image.Credentials)), "2"},
+		} {
+			if c.got != c.want {
+				t.Errorf("%s: got %s, want %s", c.what, c.got, c.want)
+			}
 		}
-	}
-	// A producer with the ID of one of Kafka's would have its first records taken for duplicates.
-	client, err := kgo.NewClient(kgo.SeedBrokers(n.address))
-	must(t, err)
-	defer client.Close()
-	r, err := client.ProduceSync(n.ctx, &kgo.Record{Topic: "recreated"}).First()
-	must(t, err)
-	if epoch := n.Image().Topics["recreated"].Partitions[0].LeaderEpoch; r.Offset != 10 || r.ProducerID < 1<<32 ||
-		epoch < epochMargin {
-		t.Errorf("the first new record has offset %d, producer ID %d and leader epoch %d", r.Offset, r.ProducerID, epoch)
-	}
+		// A producer with the ID of one of Kafka's would have its first records taken for duplicates.
+		r, err := n.newClient(t).ProduceSync(n.ctx, &kgo.Record{Topic: "recreated"}).First()
+		must(t, err)
+		if epoch := n.Image().Topics["recreated"].Partitions[0].LeaderEpoch; r.Offset != 10 || r.ProducerID < 1<<32 ||
+			epoch < epochMargin {
+			t.Errorf("the first new record has offset %d, producer ID %d and leader epoch %d", r.Offset, r.ProducerID,
+				epoch)
+		}
+	})
 }

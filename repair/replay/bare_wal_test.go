@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/wal"
@@ -21,36 +22,39 @@ import (
 // Without a checkpoint, the target must serve what the node served.
 func TestBareWALMatchesNode(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, vfstest.NewMem(3), 0)
-	defer c.stop()
-	for seed := range uint64(6) {
-		n := openNode(t, vfstest.NewMem(1), root, rand.New(rand.NewPCG(seed, 9)), "chronik.undelete.ms=0",
-			"chronik.checkpoint.bytes=4194304", "chronik.checkpoint.interval.ms=3600000")
-		n.serve()
-		n.runWorkload()
-		for _, l := range n.logs() {
-			n.append(l)
-		}
-		prefix := fmt.Sprintf("seed%d.", seed)
-		o := ClusterOptions{FS: n.disk.Kill(), Address: c.address, Prefix: prefix, Create: true, Resume: "/resume"}
-		o.WAL = FindBareWAL(o.FS, []string{filepath.Join(root, "wal")})
-		o.Topics = map[string]string{}
-		for _, p := range n.b.Partitions() {
-			o.Topics[p.Topic] = ""
-		}
-		report, err := ToCluster(t.Context(), o)
-		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
-		for _, p := range n.b.Partitions() {
-			got := readRecords(t, c.b, prefix+p.Topic, p.Partition)
-			if want := readRecords(t, n.b, p.Topic, p.Partition); !slices.Equal(got, want) {
-				t.Errorf("seed %d: %s-%d has %d records, want %d; %q", seed, p.Topic, p.Partition, len(got), len(want),
-					report.Notes)
+	brokertest.Run(t, func(t *testing.T) {
+		c := startCluster(t)
+		for seed := range uint64(6) {
+			n := startNode(t, vfstest.NewMem(1), rand.New(rand.NewPCG(seed, 9)), "chronik.undelete.ms=0",
+				"chronik.checkpoint.bytes=4194304", "chronik.checkpoint.interval.ms=3600000")
+			n.runWorkload()
+			for _, l := range n.logs() {
+				n.append(l)
 			}
+			prefix := fmt.Sprintf("seed%d.", seed)
+			o := c.replayOptions(n.Disk.Kill())
+			o.Dir = ""
+			o.Prefix = prefix
+			o.WAL = FindBareWAL(o.FS, []string{filepath.Join(root, "wal")})
+			o.Topics = map[string]string{}
+			for _, p := range n.Partitions() {
+				o.Topics[p.Topic] = ""
+			}
+			report, err := ToCluster(t.Context(), o)
+			if err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+			for _, p := range n.Partitions() {
+				got := readRecords(t, c.Broker, prefix+p.Topic, p.Partition)
+				if want := readRecords(t, n.Broker, p.Topic, p.Partition); !slices.Equal(got, want) {
+					t.Errorf("seed %d: %s-%d has %d records, want %d; %q", seed, p.Topic, p.Partition, len(got),
+						len(want),
+						report.Notes)
+				}
+			}
+			n.Stop()
 		}
-		n.close()
-	}
+	})
 }
 
 // writeSegments writes a WAL with one segment for each list of frames, and returns the files.

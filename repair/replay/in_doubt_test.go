@@ -9,11 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/logstate"
-	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
 // expireProducers expires all producer state, as Apache Kafka does for producers whose last record is older than a day.
@@ -54,24 +52,27 @@ func (c *lossyConn) Write(b []byte) (int, error) {
 // must arrive exactly once.
 func TestToClusterAnswersLost(t *testing.T) {
 	t.Parallel()
-	disk, want := killedSource(t)
-	var between *lossyListener
-	c := startWrapped(t, vfstest.NewMem(3), 0, func(c *cluster, l net.Listener) net.Listener {
-		between = &lossyListener{Listener: l, c: c}
-		return between
+	brokertest.Run(t, func(t *testing.T) {
+		disk, want := killedSource(t)
+		var between *lossyListener
+		c := newCluster(t)
+		c.WrapListener = func(l net.Listener) net.Listener {
+			between = &lossyListener{Listener: l, c: c}
+			return between
+		}
+		c.Start()
+		o := c.replayOptions(disk)
+		o.Timeout = time.Minute
+		report, err := ToCluster(context.Background(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("%d responses lost, %d batches were already in the target", between.lost.Load(), report.Duplicates)
+		if between.lost.Load() < 3 || report.Duplicates == 0 {
+			t.Error("too few responses were lost to exercise the retry path")
+		}
+		checkTarget(t, c, "", want)
 	})
-	defer func() { c.stop() }()
-	report, err := ToCluster(context.Background(), ClusterOptions{
-		FS: disk, Dir: root, Address: c.address, Create: true, Resume: "/resume", Timeout: time.Minute,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("%d responses lost, %d batches were already in the target", between.lost.Load(), report.Duplicates)
-	if between.lost.Load() < 3 || report.Duplicates == 0 {
-		t.Error("too few responses were lost to exercise the retry path")
-	}
-	checkTarget(t, c, "", want)
 }
 
 // produceUnrelated appends a record of another producer to every partition of the target.
@@ -83,11 +84,7 @@ func (c *cluster) produceUnrelated(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		done := make(chan error, 1)
-		c.b.Append(l, raw, broker.AppendOptions{}, func(_ partition.Appended, err error) { done <- err })
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		c.MustAppend(l, raw)
 	}
 }
 
@@ -110,55 +107,57 @@ func interruptOnce(t *testing.T, o ClusterOptions) {
 // Every record must arrive exactly once, and the report must mention the other writes.
 func TestToClusterOthersWrite(t *testing.T) {
 	t.Parallel()
-	disk, want := killedSource(t)
-	c := startCluster(t, vfstest.NewMem(3), 0)
-	defer func() { c.stop() }()
-	o := ClusterOptions{FS: disk, Dir: root, Address: c.address, Create: true, Resume: "/resume"}
-	interruptOnce(t, o)
-	c.produceUnrelated(t)
-	c.expireProducers()
-	report, err := ToCluster(context.Background(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(strings.Join(report.Notes, "\n"),
-		"orders-0 of the target: other producers wrote to it during the replay, at 1 offset between") ||
-		report.Partitions[0].Others != 1 {
-		t.Errorf("%q, %+v", report.Notes, report.Partitions)
-	}
-	for _, p := range report.Partitions {
-		name := logstate.DirName(p.Topic, p.Partition)
-		var got []record
-		for _, r := range readRecords(t, c.b, p.Topic, p.Partition) {
-			if r.value != "somebody else's" {
-				got = append(got, r)
+	brokertest.Run(t, func(t *testing.T) {
+		disk, want := killedSource(t)
+		c := startCluster(t)
+		o := c.replayOptions(disk)
+		interruptOnce(t, o)
+		c.produceUnrelated(t)
+		c.expireProducers()
+		report, err := ToCluster(context.Background(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(strings.Join(report.Notes, "\n"),
+			"orders-0 of the target: other producers wrote to it during the replay, at 1 offset between") ||
+			report.Partitions[0].Others != 1 {
+			t.Errorf("%q, %+v", report.Notes, report.Partitions)
+		}
+		for _, p := range report.Partitions {
+			name := logstate.DirName(p.Topic, p.Partition)
+			var got []record
+			for _, r := range readRecords(t, c.Broker, p.Topic, p.Partition) {
+				if r.value != "somebody else's" {
+					got = append(got, r)
+				}
+			}
+			if len(got) != len(want[name]) {
+				t.Errorf("%s: %d records, want %d", name, len(got), len(want[name]))
 			}
 		}
-		if len(got) != len(want[name]) {
-			t.Errorf("%s: %d records, want %d", name, len(got), len(want[name]))
-		}
-	}
+	})
 }
 
 // TestToClusterDeleted deletes the target records that show which batches arrived. The replay must fail instead of
 // guessing.
 func TestToClusterDeleted(t *testing.T) {
 	t.Parallel()
-	disk, _ := killedSource(t)
-	c := startCluster(t, vfstest.NewMem(3), 0)
-	defer func() { c.stop() }()
-	o := ClusterOptions{FS: disk, Dir: root, Address: c.address, Create: true, Resume: "/resume"}
-	interruptOnce(t, o)
-	c.produceUnrelated(t)
-	for _, l := range c.logs() {
-		done := make(chan error, 1)
-		c.b.DeleteRecords(context.Background(), l, -1, func(_ int64, err error) { done <- err })
-		if err := <-done; err != nil {
-			t.Fatal(err)
+	brokertest.Run(t, func(t *testing.T) {
+		disk, _ := killedSource(t)
+		c := startCluster(t)
+		o := c.replayOptions(disk)
+		interruptOnce(t, o)
+		c.produceUnrelated(t)
+		for _, l := range c.logs() {
+			done := make(chan error, 1)
+			c.DeleteRecords(context.Background(), l, -1, func(_ int64, err error) { done <- err })
+			if err := <-done; err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if _, err := ToCluster(context.Background(), o); !errors.Is(err, ErrRefused) ||
-		!strings.Contains(err.Error(), "it is unknown whether") {
-		t.Error(err)
-	}
+		if _, err := ToCluster(context.Background(), o); !errors.Is(err, ErrRefused) ||
+			!strings.Contains(err.Error(), "it is unknown whether") {
+			t.Error(err)
+		}
+	})
 }

@@ -9,70 +9,47 @@ import (
 	"math/rand/v2"
 	"net"
 	"reflect"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/kafka"
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
-	"chronik.dev/chronik/test/testenv"
 )
 
-// cluster is a node with a Kafka listener.
-type cluster struct {
-	*node
-	address string
-	server  *kafka.Server
+// cluster is the target of a replay: a node with a Kafka listener. It needs virtual time.
+type cluster struct{ *node }
+
+// newCluster returns a target that has not been started.
+func newCluster(t testing.TB) *cluster {
+	n := newNode(t, vfstest.NewMem(3), root, rand.New(rand.NewPCG(1, 9)))
+	n.NewServer = func(b *broker.Broker) brokertest.Server { return kafka.New(b, kafka.Options{}) }
+	return &cluster{n}
 }
 
-// startCluster starts a node on a loopback port. Port 0 reserves a new one.
-func startCluster(t testing.TB, disk *vfstest.Mem, port int) *cluster {
-	return startWrapped(t, disk, port, nil)
-}
-
-// startWrapped is startCluster with a function that wraps the listener.
-func startWrapped(
-	t testing.TB, disk *vfstest.Mem, port int, between func(*cluster, net.Listener) net.Listener,
-) *cluster {
+func startCluster(t testing.TB) *cluster {
 	t.Helper()
-	n := openNode(t, disk, root, rand.New(rand.NewPCG(1, 9)))
-	if port == 0 {
-		port = testenv.Ports(t, 1) // reserved, because a restarted node needs the same port
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := l.Addr().(*net.TCPAddr)
-	if err := n.b.SetListeners(context.Background(), []metadata.Endpoint{
-		{Name: "PLAINTEXT", Host: "127.0.0.1", Port: uint16(at.Port)},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	c := &cluster{node: n, address: at.String(), server: kafka.New(n.b, kafka.Options{})}
-	if between != nil {
-		l = between(c, l)
-	}
-	go func() { _ = c.server.ServeNamed("PLAINTEXT", l) }()
+	c := newCluster(t)
+	c.Start()
 	return c
 }
 
-func (c *cluster) port() int { return int(c.b.Listeners()[0].Port) }
-
-// stop closes the listener immediately and shuts the node down cleanly.
-func (c *cluster) stop() {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	_ = c.server.Shutdown(ctx)
-	c.close()
+// replayOptions returns the options for a replay of the directory root to this target.
+func (c *cluster) replayOptions(source *vfstest.Mem) ClusterOptions {
+	return ClusterOptions{
+		FS: source, Dir: root, Address: c.Address(), Create: true, Resume: "/resume",
+		Client: brokertest.ClientOptions(),
+		Open: func(ctx context.Context, address string) (net.Conn, error) {
+			return brokertest.Dial(ctx, "tcp", address)
+		},
+	}
 }
 
 // record holds the fields of a record that a replay must preserve.
@@ -120,15 +97,8 @@ func readRecords(t testing.TB, b *broker.Broker, topic string, number int32) []r
 // fillSource creates two topics with null keys, null values, headers and every codec. One topic uses LogAppendTime, and
 // one partition has its log start offset inside a batch.
 func fillSource(t testing.TB, n *node) {
-	stamp := "LogAppendTime"
-	for _, spec := range []broker.TopicSpec{
-		{Name: "orders", Partitions: 3, ReplicationFactor: 1},
-		{Name: "stamped", Partitions: 1, ReplicationFactor: 1, Configs: map[string]*string{timestampType: &stamp}},
-	} {
-		if r := n.b.CreateTopics(context.Background(), []broker.TopicSpec{spec}, false); r[0].Err != nil {
-			t.Fatal(r[0].Err)
-		}
-	}
+	n.CreateTopic("orders", 3, 1)
+	n.CreateTopic("stamped", 1, 1, timestampType+"=LogAppendTime")
 	for i := range 300 {
 		for _, l := range n.logs() {
 			b := batch.NewBuilder(batch.Codec(i % 5))
@@ -147,19 +117,15 @@ func fillSource(t testing.TB, n *node) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			done := make(chan error, 1)
-			n.b.Append(l, raw, broker.AppendOptions{}, func(_ partition.Appended, err error) { done <- err })
-			if err := <-done; err != nil {
-				t.Fatal(err)
-			}
+			n.MustAppend(l, raw)
 		}
 	}
-	l, err := n.b.Log("orders", 2)
+	l, err := n.Log("orders", 2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	n.b.DeleteRecords(context.Background(), l, 17, func(_ int64, err error) { done <- err })
+	n.DeleteRecords(context.Background(), l, 17, func(_ int64, err error) { done <- err })
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -167,15 +133,14 @@ func fillSource(t testing.TB, n *node) {
 
 // killedSource returns the disk of a killed node and the records that it served.
 func killedSource(t testing.TB) (*vfstest.Mem, map[string][]record) {
-	n := openNode(t, vfstest.NewMem(2), root, rand.New(rand.NewPCG(2, 9)))
-	n.serve()
+	n := startNode(t, vfstest.NewMem(2), rand.New(rand.NewPCG(2, 9)))
 	fillSource(t, n)
 	want := map[string][]record{}
-	for _, p := range n.b.Partitions() {
-		want[logstate.DirName(p.Topic, p.Partition)] = readRecords(t, n.b, p.Topic, p.Partition)
+	for _, p := range n.Partitions() {
+		want[logstate.DirName(p.Topic, p.Partition)] = readRecords(t, n.Broker, p.Topic, p.Partition)
 	}
-	disk := n.disk.Kill()
-	n.close()
+	disk := n.Disk.Kill()
+	n.Stop()
 	return disk, want
 }
 
@@ -185,7 +150,7 @@ func checkTarget(t *testing.T, c *cluster, prefix string, want map[string][]reco
 		topic  string
 		number int32
 	}{{"orders", 0}, {"orders", 1}, {"orders", 2}, {"stamped", 0}} {
-		got, want := readRecords(t, c.b, prefix+p.topic, p.number), want[logstate.DirName(p.topic, p.number)]
+		got, want := readRecords(t, c.Broker, prefix+p.topic, p.number), want[logstate.DirName(p.topic, p.number)]
 		if len(got) != len(want) {
 			t.Errorf("%s-%d: %d records, want %d", p.topic, p.number, len(got), len(want))
 			continue
@@ -203,32 +168,34 @@ func checkTarget(t *testing.T, c *cluster, prefix string, want map[string][]reco
 // send nothing.
 func TestToCluster(t *testing.T) {
 	t.Parallel()
-	disk, want := killedSource(t)
-	before := readTree(t, disk, root)
-	c := startCluster(t, vfstest.NewMem(3), 0)
-	defer c.stop()
-	o := ClusterOptions{FS: disk, Dir: root, Address: c.address, Prefix: "copy.", Create: true, Resume: "/resume"}
-	report, err := ToCluster(context.Background(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	checkTarget(t, c, "copy.", want)
-	total := 0
-	for _, r := range want {
-		total += len(r)
-	}
-	if report.Records != int64(total) || report.Duplicates != 0 || report.Finished || report.Resumed ||
-		report.Sent != report.Bytes {
-		t.Errorf("%d records: %+v", total, report)
-	}
-	again, err := ToCluster(context.Background(), o)
-	if err != nil || !again.Finished || !again.Resumed || again.Sent != 0 || again.Records != report.Records {
-		t.Errorf("%+v, %v", again, err)
-	}
-	checkTarget(t, c, "copy.", want)
-	if !reflect.DeepEqual(before, readTree(t, disk, root)) {
-		t.Error("the source has changed")
-	}
+	brokertest.Run(t, func(t *testing.T) {
+		disk, want := killedSource(t)
+		before := readTree(t, disk, root)
+		c := startCluster(t)
+		o := c.replayOptions(disk)
+		o.Prefix = "copy."
+		report, err := ToCluster(context.Background(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkTarget(t, c, "copy.", want)
+		total := 0
+		for _, r := range want {
+			total += len(r)
+		}
+		if report.Records != int64(total) || report.Duplicates != 0 || report.Finished || report.Resumed ||
+			report.Sent != report.Bytes {
+			t.Errorf("%d records: %+v", total, report)
+		}
+		again, err := ToCluster(context.Background(), o)
+		if err != nil || !again.Finished || !again.Resumed || again.Sent != 0 || again.Records != report.Records {
+			t.Errorf("%+v, %v", again, err)
+		}
+		checkTarget(t, c, "copy.", want)
+		if !reflect.DeepEqual(before, readTree(t, disk, root)) {
+			t.Error("the source has changed")
+		}
+	})
 }
 
 // TestToClusterResumes interrupts the replay repeatedly and kills the target in between. Every record must arrive
@@ -238,19 +205,21 @@ func TestToClusterResumes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restarts the target many times")
 	}
-	t.Run("known", func(t *testing.T) { replayWithInterruptions(t, 16000, func(*cluster) {}) })
-	t.Run("forgotten", func(t *testing.T) { replayWithInterruptions(t, 32000, (*cluster).expireProducers) })
+	t.Run("known", func(t *testing.T) {
+		t.Parallel()
+		brokertest.Run(t, func(t *testing.T) { replayWithInterruptions(t, 16000, func(*cluster) {}) })
+	})
+	t.Run("forgotten", func(t *testing.T) {
+		t.Parallel()
+		brokertest.Run(t, func(t *testing.T) { replayWithInterruptions(t, 32000, (*cluster).expireProducers) })
+	})
 }
 
 func replayWithInterruptions(t *testing.T, step int64, between func(*cluster)) {
-	t.Parallel()
 	disk, want := killedSource(t)
-	target := vfstest.NewMem(3)
-	c := startCluster(t, target, 0)
-	port := c.port()
-	o := ClusterOptions{
-		FS: disk, Dir: root, Address: c.address, Create: true, Resume: "/resume", Timeout: 30 * time.Second,
-	}
+	c := startCluster(t)
+	o := c.replayOptions(disk)
+	o.Timeout = 30 * time.Second
 	var duplicates int64
 	rounds := 0
 	for stopAt := int64(0); ; stopAt += step {
@@ -273,15 +242,10 @@ func replayWithInterruptions(t *testing.T, step int64, between func(*cluster)) {
 		rounds++
 		between(c)
 		if rounds%10 == 5 {
-			ctx, cancel := context.WithCancel(context.Background())
-			cancel()
-			_ = c.server.Shutdown(ctx)
-			target = target.Kill()
-			c.close()
-			c = startCluster(t, target, port)
+			c.Kill()
+			c.Start()
 		}
 	}
-	defer func() { c.stop() }()
 	t.Logf("%d interruptions, %d batches were already in the target", rounds, duplicates)
 	if rounds < 10 || duplicates == 0 {
 		t.Errorf("%d interruptions and %d duplicates are too few to exercise resuming", rounds, duplicates)
@@ -292,64 +256,55 @@ func replayWithInterruptions(t *testing.T, step int64, between func(*cluster)) {
 // TestToClusterRefuses covers the cases in which ToCluster must not send anything.
 func TestToClusterRefuses(t *testing.T) {
 	t.Parallel()
-	disk, _ := killedSource(t)
-	c := startCluster(t, vfstest.NewMem(3), 0)
-	defer c.stop()
-	o := ClusterOptions{FS: disk, Dir: root, Address: c.address, Resume: "/resume"}
-	refuse := func(want error, text string) {
-		t.Helper()
-		if _, err := ToCluster(context.Background(), o); !errors.Is(err, want) ||
-			!strings.Contains(fmt.Sprint(err), text) {
-			t.Errorf("%v, want %v and %q", err, want, text)
+	brokertest.Run(t, func(t *testing.T) {
+		disk, _ := killedSource(t)
+		c := startCluster(t)
+		o := c.replayOptions(disk)
+		o.Create = false
+		refuse := func(want error, text string) {
+			t.Helper()
+			if _, err := ToCluster(context.Background(), o); !errors.Is(err, want) ||
+				!strings.Contains(fmt.Sprint(err), text) {
+				t.Errorf("%v, want %v and %q", err, want, text)
+			}
 		}
-	}
-	o.Topics = map[string]string{"orders": "few"}
-	refuse(ErrNoTopic, "create it with 3 partitions")
-	if r := c.b.CreateTopics(context.Background(), []broker.TopicSpec{
-		{Name: "few", Partitions: 2, ReplicationFactor: 1},
-	}, false); r[0].Err != nil {
-		t.Fatal(r[0].Err)
-	}
-	refuse(ErrRefused, "has 2 partitions, but the source needs 3")
-	if there, _ := vfs.Exists(disk, "/resume.0"); there {
-		t.Error("a resume file was made")
-	}
+		o.Topics = map[string]string{"orders": "few"}
+		refuse(ErrNoTopic, "create it with 3 partitions")
+		c.CreateTopic("few", 2, 1)
+		refuse(ErrRefused, "has 2 partitions, but the source needs 3")
+		if there, _ := vfs.Exists(disk, "/resume.0"); there {
+			t.Error("a resume file was made")
+		}
 
-	// A target topic with LogAppendTime is accepted with a note.
-	stamp := "LogAppendTime"
-	spec := broker.TopicSpec{
-		Name: "now", Partitions: 1, ReplicationFactor: 1, Configs: map[string]*string{timestampType: &stamp},
-	}
-	if r := c.b.CreateTopics(context.Background(), []broker.TopicSpec{spec}, false); r[0].Err != nil {
-		t.Fatal(r[0].Err)
-	}
-	o.Topics = map[string]string{"stamped": "now"}
-	report, err := ToCluster(context.Background(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(strings.Join(report.Notes, "\n"), "overwrites the record timestamps") ||
-		report.Partitions[0].Rewritten == 0 {
-		t.Errorf("%+v", report)
-	}
+		// A target topic with LogAppendTime is accepted with a note.
+		c.CreateTopic("now", 1, 1, timestampType+"=LogAppendTime")
+		o.Topics = map[string]string{"stamped": "now"}
+		report, err := ToCluster(context.Background(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(strings.Join(report.Notes, "\n"), "overwrites the record timestamps") ||
+			report.Partitions[0].Rewritten == 0 {
+			t.Errorf("%+v", report)
+		}
 
-	// A resume file is rejected for a different selection of topics, a different target, or a recreated topic.
-	o.Topics = map[string]string{"stamped": "now2"}
-	o.Create = true
-	refuse(ErrRefused, "for a different selection of topics")
-	o.Topics = map[string]string{"stamped": "now"}
-	other := startCluster(t, vfstest.NewMem(4), 0)
-	defer other.stop()
-	o.Address = other.address
-	refuse(ErrRefused, "for a different target")
-	o.Address = c.address
-	if err := c.b.DeleteTopic(context.Background(), c.b.Image().Topics["now"].ID); err != nil {
-		t.Fatal(err)
-	}
-	refuse(ErrRefused, "was deleted and recreated")
+		// A resume file is rejected for a different selection of topics, a different target, or a recreated topic.
+		o.Topics = map[string]string{"stamped": "now2"}
+		o.Create = true
+		refuse(ErrRefused, "for a different selection of topics")
+		o.Topics = map[string]string{"stamped": "now"}
+		other := startCluster(t)
+		o.Address = other.Address()
+		refuse(ErrRefused, "for a different target")
+		o.Address = c.Address()
+		if err := c.DeleteTopic(context.Background(), c.Image().Topics["now"].ID); err != nil {
+			t.Fatal(err)
+		}
+		refuse(ErrRefused, "was deleted and recreated")
 
-	o.Resume = "/resume2"
-	checkResumeFileRejected(t, c, o)
+		o.Resume = "/resume2"
+		checkResumeFileRejected(t, c, o)
+	})
 }
 
 // checkResumeFileRejected covers a changed source and a locked or damaged resume file.
@@ -362,22 +317,20 @@ func checkResumeFileRejected(t *testing.T, c *cluster, o ClusterOptions) {
 			t.Errorf("%v, want %v and %q", err, want, text)
 		}
 	}
-	changed := openNode(t, disk, root, rand.New(rand.NewPCG(5, 5)))
-	changed.serve()
+	changed := startNode(t, disk, rand.New(rand.NewPCG(5, 5)))
 	refuse(vfs.ErrLocked, "stop the node first")
-	changed.close()
+	changed.Stop()
 	disk = disk.Kill()
 	o.FS = disk
 	if _, err := ToCluster(context.Background(), o); err != nil {
 		t.Fatal(err)
 	}
-	changed = openNode(t, disk, root, rand.New(rand.NewPCG(5, 5)))
-	changed.serve()
+	changed = startNode(t, disk, rand.New(rand.NewPCG(5, 5)))
 	changed.plain = true
 	for range 20 {
 		changed.append(changed.logs()[0])
 	}
-	changed.close()
+	changed.Stop()
 	disk = disk.Kill()
 	o.FS = disk
 	refuse(ErrRefused, "the source has changed")
@@ -396,8 +349,7 @@ func checkResumeFileRejected(t *testing.T, c *cluster, o ClusterOptions) {
 		}
 	}
 	refuse(ErrRefused, "specify a different file with --resume")
-	c.server.Shutdown(context.Background())
-	o.Address = "127.0.0.1:" + strconv.Itoa(testenv.Ports(t, 1)) // nothing listens there
+	c.Stop()
 	refuse(ErrUnreachable, "")
 }
 
@@ -488,48 +440,44 @@ func TestToClusterTargetDies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restarts the target many times")
 	}
-	disk, want := killedSource(t)
-	target := vfstest.NewMem(3)
-	c := startCluster(t, target, 0)
-	port := c.port()
-	die := make(chan bool, 100)
-	next := int64(20_000)
-	o := ClusterOptions{FS: disk, Dir: root, Address: c.address, Create: true, Resume: "/resume", Timeout: time.Minute,
-		Progress: func(done, _ int64) {
+	brokertest.Run(t, func(t *testing.T) {
+		disk, want := killedSource(t)
+		c := startCluster(t)
+		die := make(chan bool, 100)
+		next := int64(20_000)
+		o := c.replayOptions(disk)
+		o.Timeout = time.Minute
+		o.Progress = func(done, _ int64) {
 			if done >= next {
 				next += 40_000
 				die <- true
 			}
-		}}
-	finished := make(chan error, 1)
-	var report *ClusterReport
-	go func() {
-		r, err := ToCluster(context.Background(), o)
-		report = r
-		finished <- err
-	}()
-	deaths := 0
-	for alive := true; alive; {
-		select {
-		case <-die:
-			ctx, cancel := context.WithCancel(context.Background())
-			cancel()
-			_ = c.server.Shutdown(ctx)
-			target = target.Kill()
-			c.close()
-			c = startCluster(t, target, port)
-			deaths++
-		case err := <-finished:
-			if err != nil {
-				t.Fatal(err)
-			}
-			alive = false
 		}
-	}
-	defer func() { c.stop() }()
-	t.Logf("%d crashes, %d batches were already in the target", deaths, report.Duplicates)
-	if deaths < 3 {
-		t.Errorf("%d crashes are too few to exercise reconnecting", deaths)
-	}
-	checkTarget(t, c, "", want)
+		finished := make(chan error, 1)
+		var report *ClusterReport
+		go func() {
+			r, err := ToCluster(context.Background(), o)
+			report = r
+			finished <- err
+		}()
+		deaths := 0
+		for alive := true; alive; {
+			select {
+			case <-die:
+				c.Kill()
+				c.Start()
+				deaths++
+			case err := <-finished:
+				if err != nil {
+					t.Fatal(err)
+				}
+				alive = false
+			}
+		}
+		t.Logf("%d crashes, %d batches were already in the target", deaths, report.Duplicates)
+		if deaths < 3 {
+			t.Errorf("%d crashes are too few to exercise reconnecting", deaths)
+		}
+		checkTarget(t, c, "", want)
+	})
 }

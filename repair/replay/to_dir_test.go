@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"path/filepath"
 	"reflect"
@@ -15,9 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/cluster/serving"
-	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -37,66 +35,43 @@ const (
 	outRoot = "/replayed"
 )
 
-// node is a broker on an in-memory disk.
+// node is a single node with a random workload.
 type node struct {
+	*brokertest.Node
 	t    testing.TB
-	disk *vfstest.Mem
-	b    *broker.Broker
 	rng  *rand.Rand
 	next map[string]int32 // next sequence number of producer 7, by partition
 
 	plain bool // do not use producer 7, whose sequence numbers are unknown
 }
 
-// openNode starts a node. settings are KEY=VALUE pairs that replace its defaults.
-func openNode(t testing.TB, disk *vfstest.Mem, dir string, rng *rand.Rand, settings ...string) *node {
+// newNode returns a node that has not been started. settings are KEY=VALUE pairs that replace its defaults.
+func newNode(t testing.TB, disk *vfstest.Mem, dir string, rng *rand.Rand, settings ...string) *node {
+	n := brokertest.NewNode(t, append([]string{
+		"node.id=3", "log.dirs=" + dir, "chronik.journal.segment.bytes=65536", "chronik.journal.max.bytes=8388608",
+		"chronik.checkpoint.bytes=65536", "chronik.checkpoint.interval.ms=" + strconv.Itoa(10+rng.IntN(40)),
+		"chronik.tail.memory.bytes=1048576",
+	}, settings...)...)
+	n.Disk = disk
+	n.Options.DataDir = dir
+	return &node{Node: n, t: t, rng: rng, next: map[string]int32{}}
+}
+
+// startNode starts a node in the directory root.
+func startNode(t testing.TB, disk *vfstest.Mem, rng *rand.Rand, settings ...string) *node {
 	t.Helper()
-	cfg := config.New()
-	for key, value := range map[string]string{
-		"node.id": "3", "log.dirs": dir, "chronik.journal.segment.bytes": "65536",
-		"chronik.journal.max.bytes": "8388608", "chronik.checkpoint.bytes": "65536",
-		"chronik.checkpoint.interval.ms": strconv.Itoa(10 + rng.IntN(40)), "chronik.tail.memory.bytes": "1048576",
-	} {
-		if err := cfg.Set(key, value, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, pair := range settings {
-		if err := cfg.SetPair(pair, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b, err := broker.Open(context.Background(), broker.Options{
-		DataDir: dir, Config: cfg, FS: disk, Logger: slog.New(slog.DiscardHandler), Version: "test",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &node{t: t, disk: disk, b: b, rng: rng, next: map[string]int32{}}
+	n := newNode(t, disk, root, rng, settings...)
+	n.Start()
+	return n
 }
 
-// serve registers the broker, as `chronik serve` does.
-func (n *node) serve() {
-	if err := n.b.SetListeners(context.Background(), []metadata.Endpoint{
-		{Name: "PLAINTEXT", Host: "localhost", Port: 9092},
-	}); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-func (n *node) create(topic string) {
-	if r := n.b.CreateTopics(context.Background(), []broker.TopicSpec{
-		{Name: topic, Partitions: int32(1 + n.rng.IntN(3)), ReplicationFactor: 1},
-	}, false); r[0].Err != nil {
-		n.t.Fatal(r[0].Err)
-	}
-}
+func (n *node) create(topic string) { n.CreateTopic(topic, int32(1+n.rng.IntN(3)), 1) }
 
 // logs returns all open partitions in random order, and makes their segments small.
 func (n *node) logs() []serving.LeaderLog {
 	var out []serving.LeaderLog
-	for _, p := range n.b.Partitions() {
-		l, err := n.b.Log(p.Topic, p.Partition)
+	for _, p := range n.Partitions() {
+		l, err := n.Log(p.Topic, p.Partition)
 		if err != nil {
 			n.t.Fatal(err)
 		}
@@ -125,11 +100,7 @@ func (n *node) append(l serving.LeaderLog) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	done := make(chan error, 1)
-	n.b.Append(l, raw, broker.AppendOptions{}, func(_ partition.Appended, err error) { done <- err })
-	if err := <-done; err != nil {
-		n.t.Fatal(err)
-	}
+	n.MustAppend(l, raw)
 }
 
 // randomBoundary returns the base offset of a random batch, or the log end offset.
@@ -164,7 +135,7 @@ func (n *node) runWorkload() {
 		switch n.rng.IntN(40) {
 		case 0:
 			done := make(chan error, 1)
-			n.b.DeleteRecords(context.Background(), l, l.LogStart()+n.rng.Int64N(l.HighWatermark()-l.LogStart()+1),
+			n.DeleteRecords(context.Background(), l, l.LogStart()+n.rng.Int64N(l.HighWatermark()-l.LogStart()+1),
 				func(_ int64, err error) { done <- err })
 			if err := <-done; err != nil {
 				n.t.Fatal(err)
@@ -179,7 +150,7 @@ func (n *node) runWorkload() {
 			}
 		case 2:
 			id := l.Identity()
-			if err := n.b.DeleteTopic(context.Background(), id.ID); err != nil {
+			if err := n.DeleteTopic(context.Background(), id.ID); err != nil {
 				n.t.Fatal(err)
 			}
 			for _, l := range logs {
@@ -190,7 +161,7 @@ func (n *node) runWorkload() {
 			if n.rng.IntN(3) == 0 {
 				arguments, _ := json.Marshal(operation.Topics{Names: []string{id.Topic}})
 				request := &operation.Request{Name: operation.PurgeTopic, Apply: true, Arguments: arguments}
-				if _, err := n.b.Operate(context.Background(), request); err != nil {
+				if _, err := n.Operate(context.Background(), request); err != nil {
 					n.t.Fatal(err)
 				}
 			}
@@ -204,8 +175,8 @@ func (n *node) runWorkload() {
 // hashes reads every partition as a consumer would, and returns its offset range and SHA-256 by name.
 func (n *node) hashes() map[string]string {
 	out := map[string]string{}
-	for _, p := range n.b.Partitions() {
-		l, err := n.b.Log(p.Topic, p.Partition)
+	for _, p := range n.Partitions() {
+		l, err := n.Log(p.Topic, p.Partition)
 		if err != nil {
 			n.t.Fatal(err)
 		}
@@ -231,12 +202,6 @@ func (n *node) hashes() map[string]string {
 		out[l.Name()] = fmt.Sprintf("[%d,%d) %s", l.LogStart(), l.HighWatermark(), d.hex())
 	}
 	return out
-}
-
-func (n *node) close() {
-	if err := n.b.Close(context.Background()); err != nil {
-		n.t.Fatal(err)
-	}
 }
 
 // readTree returns the contents of all files under a directory.
@@ -281,21 +246,20 @@ func TestToDir(t *testing.T) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 5))
-			n := openNode(t, vfstest.NewMem(seed), root, rng)
-			n.serve()
+			n := startNode(t, vfstest.NewMem(seed), rng)
 			n.runWorkload()
-			lsn, want, image := wal.LSN(n.b.Stats().WAL.SyncedLSN), n.hashes(), n.b.Image()
-			disk := n.disk
+			lsn, want, image := wal.LSN(n.Stats().WAL.SyncedLSN), n.hashes(), n.Image()
+			disk := n.Disk
 			switch seed % 3 {
 			case 0:
-				n.close()
+				n.Stop()
 				disk = disk.Kill()
 			case 1:
 				disk = disk.Kill()
-				n.close()
+				n.Stop()
 			default:
 				disk = disk.CrashClone(rng)
-				n.close()
+				n.Stop()
 			}
 			before := readTree(t, disk, root)
 			report, err := ToDir(DirOptions{FS: disk, Dir: root, Out: outRoot, SHA256: true})
@@ -307,16 +271,21 @@ func TestToDir(t *testing.T) {
 			}
 			checkReport(t, report, lsn, want, image)
 			verifyClean(t, disk, outRoot)
-			again := openNode(t, disk, outRoot, rng)
+			again := newNode(t, disk, outRoot, rng)
+			if err := again.Open(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 			if got := again.hashes(); !reflect.DeepEqual(got, want) {
 				t.Errorf("a node on the replay serves\n%v, the node served\n%v", got, want)
 			}
 			if seed%10 == 0 {
-				again.serve()
+				if err := again.Register(t.Context()); err != nil {
+					t.Fatal(err)
+				}
 				again.plain = true
 				again.append(again.logs()[0])
 			}
-			again.close()
+			again.Stop()
 			verifyClean(t, disk, outRoot)
 		})
 	}
@@ -351,8 +320,7 @@ func checkReport(t *testing.T, r *DirReport, lsn wal.LSN, want map[string]string
 
 // TestToDirRefuses checks that ToDir leaves no files when it fails.
 func TestToDirRefuses(t *testing.T) {
-	n := openNode(t, vfstest.NewMem(1), root, rand.New(rand.NewPCG(1, 5)))
-	n.serve()
+	n := startNode(t, vfstest.NewMem(1), rand.New(rand.NewPCG(1, 5)))
 	n.create("a")
 	for range 40 {
 		n.append(n.logs()[0])
@@ -369,17 +337,17 @@ func TestToDirRefuses(t *testing.T) {
 		}
 		return err
 	}
-	if _, err := ToDir(DirOptions{FS: n.disk, Dir: root, Out: outRoot}); !errors.Is(err, vfs.ErrLocked) {
+	if _, err := ToDir(DirOptions{FS: n.Disk, Dir: root, Out: outRoot}); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("a node runs: %v", err)
 	}
-	n.close()
-	disk := n.disk.Kill()
+	n.Stop()
+	disk := n.Disk.Kill()
 	refuse(ErrRefused, disk, filepath.Join(root, "wal"))
 	disk.SetLimit(100)
 	refuse(syscall.ENOSPC, disk, outRoot)
 	disk.SetLimit(0)
 
-	log := filepath.Join(root, "topics", n.b.Partitions()[0].Topic+"-0", "00000000000000000000.log")
+	log := filepath.Join(root, "topics", n.Partitions()[0].Topic+"-0", "00000000000000000000.log")
 	if err := disk.Flip(log, 200, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -400,14 +368,13 @@ func TestToDirRefuses(t *testing.T) {
 // No tool takes the output of an interrupted replay for a damaged node, whose repair would discard records.
 func TestInterruptedReplayIsRecognized(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 6))
-	n := openNode(t, vfstest.NewMem(1), root, rng)
-	n.serve()
+	n := startNode(t, vfstest.NewMem(1), rng)
 	n.create("a")
 	n.append(n.logs()[0])
-	n.close()
+	n.Stop()
 	unfinished := 0
 	for calls, complete := 0, false; !complete; calls += 1 + rng.IntN(10) {
-		disk := n.disk.Kill()
+		disk := n.Disk.Kill()
 		faulty := vfstest.NewFaulty(disk)
 		faulty.PowerOffAfter(calls)
 		_, err := ToDir(DirOptions{FS: faulty, Dir: root, Out: outRoot})

@@ -61,9 +61,8 @@ func (f badRangeFile) ReadAt(p []byte, off int64) (int, error) {
 // newFailingNode returns the disk of a node with the topics a and b, and the log end offset of each partition.
 func newFailingNode(t *testing.T, batches int, killed bool) (disk *vfstest.Mem, ends map[string]int64) {
 	// Without checkpoints, the last records of a killed node are only in the WAL.
-	n := openNode(t, vfstest.NewMem(1), root, rand.New(rand.NewPCG(1, 5)), "chronik.checkpoint.interval.ms=3600000",
+	n := startNode(t, vfstest.NewMem(1), rand.New(rand.NewPCG(1, 5)), "chronik.checkpoint.interval.ms=3600000",
 		"chronik.checkpoint.bytes=4194304", "chronik.journal.segment.bytes=262144")
-	n.serve()
 	n.create("a")
 	n.create("b")
 	for range batches {
@@ -73,10 +72,10 @@ func newFailingNode(t *testing.T, batches int, killed bool) (disk *vfstest.Mem, 
 	for _, l := range n.logs() {
 		ends[l.Name()] = l.LogEnd()
 	}
-	disk = n.disk.Kill()
-	n.close()
+	disk = n.Disk.Kill()
+	n.Stop()
 	if !killed {
-		disk = n.disk.Kill()
+		disk = n.Disk.Kill()
 	}
 	return disk, ends
 }
