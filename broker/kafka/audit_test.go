@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/security/audit"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -20,74 +21,77 @@ import (
 // changes must be audited.
 func TestRecord(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "audit.log")
-	log, err := audit.Open(vfs.OS, path, 1<<20, 1, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := startNode(t, Options{Audit: log},
-		append([]string{"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0"},
-			secured...)...)
-	x := &aclTranscript{t: t, addr: n.addr}
-	admin := x.connectAs("admin")
-	roundTrip[*kmsg.CreateTopicsResponse](admin, createOne("t", 1, 1))
-	secret := "never written"
-	alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic,
-		ResourceName: "t", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
-			{Name: "retention.ms", Value: kmsg.StringPtr("1000")}}},
-		{
-			ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1",
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "ssl.key.password", Value: &secret}},
-		}}
-	roundTrip[*kmsg.IncrementalAlterConfigsResponse](admin, alter)
-	users := kmsg.NewPtrAlterUserSCRAMCredentialsRequest()
-	users.Upsertions = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
-		{Name: "made", Mechanism: 1, Iterations: 4096, Salt: []byte(secret), SaltedPassword: []byte(secret)},
-	}
-	roundTrip[*kmsg.AlterUserSCRAMCredentialsResponse](admin, users)
-	roundTrip[*kmsg.CreateACLsResponse](admin, sampleRequest(30, 3, [16]byte{}))
-	gone := withVersion(kmsg.NewPtrDeleteTopicsRequest(), 6)
-	gone.Topics = []kmsg.DeleteTopicsRequestTopic{{TopicID: [16]byte{15: 10}}}
-	roundTrip[*kmsg.DeleteTopicsResponse](admin, gone)
-	nobody := x.connectAs("nobody")
-	roundTrip[*kmsg.DeleteTopicsResponse](nobody, func() *kmsg.DeleteTopicsRequest {
-		req, name := kmsg.NewPtrDeleteTopicsRequest(), "t"
-		req.Version, req.TopicNames = 1, []string{name}
-		return req
-	}())
-	permissions := &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true}
-	roundTrip[*kmsg.DescribeClusterResponse](nobody, permissions)
-	p := n.dial()
-	p.saslHandshake(1, "PLAIN")
-	p.saslAuthenticate("\x00admin\x00" + secret)
-	log.Close()
-
-	all := readAuditLog(t, path, secret)
-	if strings.Contains(fmt.Sprint(all), "DescribeCluster") {
-		t.Errorf("asking for the authorized operations was audited as a denial: %v", all)
-	}
-	for _, want := range []string{
-		"login | User:admin | SaslAuthenticate |  |  | NONE | PLAIN",
-		"change | User:admin | CreateTopics | Topic:t | Create | NONE | ",
-		"change | User:admin | DeleteTopics | Topic:0000000000000000000000000000000a | Delete | UNKNOWN_TOPIC_ID | ",
-		"change | User:admin | IncrementalAlterConfigs | Topic:t | AlterConfigs | NONE | retention.ms=1000",
-		"change | User:admin | IncrementalAlterConfigs | Cluster:kafka-cluster | AlterConfigs | INVALID_REQUEST | " +
-			"broker 1: ssl.key.password=***",
-		"change | User:admin | AlterUserScramCredentials | User:made | Alter | NONE | credentials",
-		"change | User:admin | CreateAcls | Cluster:kafka-cluster | Alter | NONE | add Allow User:z Read on Topic:z " +
-			"(Literal) from *",
-		"denied | User:nobody | DeleteTopics | Topic:t | Describe | TOPIC_AUTHORIZATION_FAILED | ",
-		"login_failed | User:admin | SaslAuthenticate |  |  | SASL_AUTHENTICATION_FAILED | SASL mechanism PLAIN: " +
-			"Authentication failed: Invalid username or password",
-	} {
-		if !strings.Contains(strings.Join(all, "\n")+"\n", want+"\n") {
-			t.Errorf("not in the audit log: %s", want)
+	brokertest.Run(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "audit.log")
+		log, err := audit.Open(vfs.OS, path, 1<<20, 1, nil)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if t.Failed() {
-		t.Log(strings.Join(all, "\n"))
-	}
+		n := startNode(t, Options{Audit: log},
+			append([]string{"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0"},
+				secured...)...)
+		x := &aclTranscript{t: t, addr: n.Address()}
+		admin := x.connectAs("admin")
+		roundTrip[*kmsg.CreateTopicsResponse](admin, createOne("t", 1, 1))
+		secret := "never written"
+		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
+		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: "t", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				{Name: "retention.ms", Value: kmsg.StringPtr("1000")}}},
+			{
+				ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1",
+				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "ssl.key.password",
+					Value: &secret}},
+			}}
+		roundTrip[*kmsg.IncrementalAlterConfigsResponse](admin, alter)
+		users := kmsg.NewPtrAlterUserSCRAMCredentialsRequest()
+		users.Upsertions = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+			{Name: "made", Mechanism: 1, Iterations: 4096, Salt: []byte(secret), SaltedPassword: []byte(secret)},
+		}
+		roundTrip[*kmsg.AlterUserSCRAMCredentialsResponse](admin, users)
+		roundTrip[*kmsg.CreateACLsResponse](admin, sampleRequest(30, 3, [16]byte{}))
+		gone := withVersion(kmsg.NewPtrDeleteTopicsRequest(), 6)
+		gone.Topics = []kmsg.DeleteTopicsRequestTopic{{TopicID: [16]byte{15: 10}}}
+		roundTrip[*kmsg.DeleteTopicsResponse](admin, gone)
+		nobody := x.connectAs("nobody")
+		roundTrip[*kmsg.DeleteTopicsResponse](nobody, func() *kmsg.DeleteTopicsRequest {
+			req, name := kmsg.NewPtrDeleteTopicsRequest(), "t"
+			req.Version, req.TopicNames = 1, []string{name}
+			return req
+		}())
+		permissions := &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true}
+		roundTrip[*kmsg.DescribeClusterResponse](nobody, permissions)
+		p := n.dial()
+		p.saslHandshake(1, "PLAIN")
+		p.saslAuthenticate("\x00admin\x00" + secret)
+		log.Close()
+
+		all := readAuditLog(t, path, secret)
+		if strings.Contains(fmt.Sprint(all), "DescribeCluster") {
+			t.Errorf("asking for the authorized operations was audited as a denial: %v", all)
+		}
+		for _, want := range []string{
+			"login | User:admin | SaslAuthenticate |  |  | NONE | PLAIN",
+			"change | User:admin | CreateTopics | Topic:t | Create | NONE | ",
+			"change | User:admin | DeleteTopics | Topic:0000000000000000000000000000000a | Delete | UNKNOWN_TOPIC_ID | ",
+			"change | User:admin | IncrementalAlterConfigs | Topic:t | AlterConfigs | NONE | retention.ms=1000",
+			"change | User:admin | IncrementalAlterConfigs | Cluster:kafka-cluster | AlterConfigs | INVALID_REQUEST | " +
+				"broker 1: ssl.key.password=***",
+			"change | User:admin | AlterUserScramCredentials | User:made | Alter | NONE | credentials",
+			"change | User:admin | CreateAcls | Cluster:kafka-cluster | Alter | NONE | add Allow User:z Read on Topic:z " +
+				"(Literal) from *",
+			"denied | User:nobody | DeleteTopics | Topic:t | Describe | TOPIC_AUTHORIZATION_FAILED | ",
+			"login_failed | User:admin | SaslAuthenticate |  |  | SASL_AUTHENTICATION_FAILED | SASL mechanism PLAIN: " +
+				"Authentication failed: Invalid username or password",
+		} {
+			if !strings.Contains(strings.Join(all, "\n")+"\n", want+"\n") {
+				t.Errorf("not in the audit log: %s", want)
+			}
+		}
+		if t.Failed() {
+			t.Log(strings.Join(all, "\n"))
+		}
+	})
 }
 
 // TestChangesAreAudited checks that each API that can change something extracts its changes for the audit log.

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"chronik.dev/chronik/broker/brokertest"
 	authority "chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/test/testenv"
 )
@@ -54,8 +55,8 @@ func (k *keyStore) issue(name string) {
 // presentedName returns the common name of the certificate that a new connection gets.
 func (n *testNode) presentedName() string {
 	n.t.Helper()
-	c, err := tls.Dial("tcp", n.addr, &tls.Config{InsecureSkipVerify: true})
-	if err != nil {
+	c := tls.Client(n.dial().nc, &tls.Config{InsecureSkipVerify: true})
+	if err := c.Handshake(); err != nil {
 		n.t.Fatal(err)
 	}
 	defer c.Close()
@@ -66,105 +67,97 @@ func (n *testNode) presentedName() string {
 // No connection is closed, no request fails, and new connections get the new certificate.
 func TestCertificateReplaced(t *testing.T) {
 	t.Parallel()
-	store := newKeyStore(t)
-	store.issue("first")
-	n := startNode(t, Options{}, "listeners=SSL://127.0.0.1:0", "ssl.keystore.location="+store.path)
-	n.create("t", 2)
-	var ended disconnects
-	client := func(opts ...kgo.Opt) *kgo.Client {
-		c, err := kgo.NewClient(append(opts, kgo.SeedBrokers(n.addr),
-			kgo.DialTLSConfig(&tls.Config{InsecureSkipVerify: true}), kgo.WithHooks(&ended),
-			kgo.ConnIdleTimeout(15*time.Minute),
-			kgo.DisableIdempotentWrite(), kgo.RecordRetries(0), kgo.RequestRetries(0), kgo.DefaultProduceTopic("t"))...)
-		if err != nil {
-			t.Fatal(err)
+	brokertest.Run(t, func(t *testing.T) {
+		store := newKeyStore(t)
+		store.issue("first")
+		n := startNode(t, Options{}, "listeners=SSL://127.0.0.1:0", "ssl.keystore.location="+store.path)
+		n.create("t", 2)
+		var ended disconnects
+		client := func(opts ...kgo.Opt) *kgo.Client {
+			return n.client(append(opts, dialTLS(&tls.Config{InsecureSkipVerify: true}), kgo.WithHooks(&ended),
+				kgo.ConnIdleTimeout(15*time.Minute), kgo.DisableIdempotentWrite(), kgo.RecordRetries(0),
+				kgo.RequestRetries(0), kgo.DefaultProduceTopic("t"))...)
 		}
-		return c
-	}
-	var written, read, stop atomic.Int64
-	var running, writing sync.WaitGroup
-	var clients []*kgo.Client
-	for range 3 {
-		c := client()
-		clients = append(clients, c)
-		writing.Go(func() {
-			for stop.Load() == 0 {
-				if err := c.ProduceSync(t.Context(), kgo.StringRecord("x")).FirstErr(); err != nil {
-					t.Errorf("produce: %v", err)
+		var written, read, stop atomic.Int64
+		var running, writing sync.WaitGroup
+		for range 3 {
+			c := client()
+			writing.Go(func() {
+				for stop.Load() == 0 {
+					if err := c.ProduceSync(t.Context(), kgo.StringRecord("x")).FirstErr(); err != nil {
+						t.Errorf("produce: %v", err)
+						return
+					}
+					written.Add(1)
+					time.Sleep(50 * time.Millisecond)
+				}
+			})
+		}
+		consumer := client(kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		reading, over := context.WithCancel(t.Context())
+		running.Go(func() {
+			for {
+				fetches := consumer.PollFetches(reading)
+				if reading.Err() != nil {
 					return
 				}
-				written.Add(1)
+				if err := fetches.Err(); err != nil {
+					t.Errorf("fetch: %v", err)
+					return
+				}
+				read.Add(int64(fetches.NumRecords()))
 			}
 		})
-	}
-	consumer := client(kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-	clients = append(clients, consumer)
-	reading, over := context.WithCancel(t.Context())
-	running.Go(func() {
-		for {
-			fetches := consumer.PollFetches(reading)
-			if reading.Err() != nil {
-				return
-			}
-			if err := fetches.Err(); err != nil {
-				t.Errorf("fetch: %v", err)
-				return
-			}
-			read.Add(int64(fetches.NumRecords()))
+		await := func(what string, holds func() bool) {
+			t.Helper()
+			testenv.Eventually(t, what, func() bool { return holds() || t.Failed() })
+		}
+		flows := func() {
+			w, r := written.Load()+10, read.Load()+10
+			await("records to flow", func() bool { return written.Load() > w && read.Load() > r })
+		}
+		t.Cleanup(func() { stop.Store(1); writing.Wait(); over(); running.Wait() }) // before the node stops
+		flows()
+		for i := range 3 {
+			name := fmt.Sprint("certificate ", i)
+			store.issue(name)
+			await(name, func() bool { return n.presentedName() == name })
+			flows()
+		}
+		stop.Store(1)
+		writing.Wait()
+		await("all records to be consumed", func() bool { return read.Load() == written.Load() })
+		if ended.Load() != 0 {
+			t.Errorf("%d connections ended", ended.Load())
 		}
 	})
-	await := func(what string, holds func() bool) {
-		t.Helper()
-		testenv.Eventually(t, what, func() bool { return holds() || t.Failed() })
-	}
-	flows := func() {
-		w, r := written.Load()+10, read.Load()+10
-		await("records to flow", func() bool { return written.Load() > w && read.Load() > r })
-	}
-	t.Cleanup(func() { stop.Store(1); writing.Wait(); over(); running.Wait() }) // before the node stops
-	flows()
-	for i := range 3 {
-		name := fmt.Sprint("certificate ", i)
-		store.issue(name)
-		await(name, func() bool { return n.presentedName() == name })
-		flows()
-	}
-	stop.Store(1)
-	writing.Wait()
-	await("all records to be consumed", func() bool { return read.Load() == written.Load() })
-	if ended.Load() != 0 {
-		t.Errorf("%d connections ended", ended.Load())
-	}
-	over()
-	running.Wait()
-	for _, c := range clients {
-		c.Close()
-	}
 }
 
 // TestReloadByAlterConfigs: setting a listener's unchanged key store loads the file at once, or reports its problem.
 func TestReloadByAlterConfigs(t *testing.T) {
 	t.Parallel()
-	store := newKeyStore(t)
-	store.issue("first")
-	n := startNode(t, Options{}, "listeners=SSL://127.0.0.1:0", "ssl.keystore.location="+store.path)
-	admin := kadm.NewClient(n.client(kgo.DialTLSConfig(&tls.Config{InsecureSkipVerify: true})))
-	reload := func() error {
-		resp, err := admin.AlterBrokerConfigs(t.Context(),
-			[]kadm.AlterConfig{{Name: "listener.name.ssl.ssl.keystore.location", Value: &store.path}}, 1)
-		if err != nil {
+	brokertest.Run(t, func(t *testing.T) {
+		store := newKeyStore(t)
+		store.issue("first")
+		n := startNode(t, Options{}, "listeners=SSL://127.0.0.1:0", "ssl.keystore.location="+store.path)
+		admin := kadm.NewClient(n.client(dialTLS(&tls.Config{InsecureSkipVerify: true})))
+		reload := func() error {
+			resp, err := admin.AlterBrokerConfigs(t.Context(),
+				[]kadm.AlterConfig{{Name: "listener.name.ssl.ssl.keystore.location", Value: &store.path}}, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp[0].Err
+		}
+		store.issue("second")
+		if err := reload(); err != nil || n.presentedName() != "second" {
+			t.Errorf("%v, certificate %s", err, n.presentedName())
+		}
+		if err := os.WriteFile(store.path, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return resp[0].Err
-	}
-	store.issue("second")
-	if err := reload(); err != nil || n.presentedName() != "second" {
-		t.Errorf("%v, certificate %s", err, n.presentedName())
-	}
-	if err := os.WriteFile(store.path, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := reload(); !errors.Is(err, kerr.InvalidConfig) || n.presentedName() != "second" {
-		t.Errorf("an empty file: %v, certificate %s", err, n.presentedName())
-	}
+		if err := reload(); !errors.Is(err, kerr.InvalidConfig) || n.presentedName() != "second" {
+			t.Errorf("an empty file: %v, certificate %s", err, n.presentedName())
+		}
+	})
 }

@@ -7,48 +7,51 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/test/testenv"
 )
 
 func TestClientsAreAttributedTheirLoad(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, Options{})
-	id := n.create("t", 1)
-	connect := func(software string) *peer {
-		p, hello := n.dial(), withVersion(kmsg.NewPtrApiVersionsRequest(), 3)
-		hello.ClientSoftwareName, hello.ClientSoftwareVersion = software, "1.0"
-		roundTrip[*kmsg.ApiVersionsResponse](p, hello)
-		return p
-	}
-	bySoftware := func() map[string]ClientStats {
-		all := map[string]ClientStats{}
-		for _, c := range n.s.Clients() {
-			all[c.Software] = c
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{})
+		id := n.create("t", 1)
+		connect := func(software string) *peer {
+			p, hello := n.dial(), withVersion(kmsg.NewPtrApiVersionsRequest(), 3)
+			hello.ClientSoftwareName, hello.ClientSoftwareVersion = software, "1.0"
+			roundTrip[*kmsg.ApiVersionsResponse](p, hello)
+			return p
 		}
-		return all
-	}
-	first, second, reader := connect("writer"), connect("writer"), connect("reader")
-	first.produce("t", 0, "a")
-	second.produce("t", 0, "b")
-	fetched := roundTrip[*kmsg.FetchResponse](reader, fetchFrom(12, "t", id, 0, 0)).Topics[0].Partitions[0]
-	roundTrip[*kmsg.FetchResponse](reader, fetchFrom(12, "t", id, 0, 99))
+		bySoftware := func() map[string]ClientStats {
+			all := map[string]ClientStats{}
+			for _, c := range n.s.Clients() {
+				all[c.Software] = c
+			}
+			return all
+		}
+		first, second, reader := connect("writer"), connect("writer"), connect("reader")
+		first.produce("t", 0, "a")
+		second.produce("t", 0, "b")
+		fetched := roundTrip[*kmsg.FetchResponse](reader, fetchFrom(12, "t", id, 0, 0)).Topics[0].Partitions[0]
+		roundTrip[*kmsg.FetchResponse](reader, fetchFrom(12, "t", id, 0, 99))
 
-	all := bySoftware()
-	w, r, size := all["writer 1.0"], all["reader 1.0"], uint64(len(fetched.RecordBatches))
-	if len(all) != 2 || w.Principal != "User:ANONYMOUS" || w.ClientID != "test" || w.Host != "127.0.0.1" ||
-		w.Address != second.nc.LocalAddr().String() {
-		t.Errorf("clients: %+v", all)
-	}
-	if w.Connections != 2 || w.Requests != 4 || w.Errors != 0 || w.ProducedBytes <= size || w.FetchedBytes != 0 {
-		t.Errorf("writer: %+v", w)
-	}
-	if r.Connections != 1 || r.Requests != 3 || r.Errors != 1 || r.ProducedBytes != 0 || r.FetchedBytes != size {
-		t.Errorf("reader: %+v; it fetched %d bytes", r, size)
-	}
-	_ = reader.nc.Close()
-	testenv.Eventually(t, "the reader is listed as disconnected", func() bool {
-		r := bySoftware()["reader 1.0"]
-		return r.Connections == 0 && !r.Disconnected.IsZero() && r.FetchedBytes == size
+		all := bySoftware()
+		w, r, size := all["writer 1.0"], all["reader 1.0"], uint64(len(fetched.RecordBatches))
+		if len(all) != 2 || w.Principal != "User:ANONYMOUS" || w.ClientID != "test" || w.Host != n.dial().host() ||
+			w.Address != second.nc.LocalAddr().String() {
+			t.Errorf("clients: %+v", all)
+		}
+		if w.Connections != 2 || w.Requests != 4 || w.Errors != 0 || w.ProducedBytes <= size || w.FetchedBytes != 0 {
+			t.Errorf("writer: %+v", w)
+		}
+		if r.Connections != 1 || r.Requests != 3 || r.Errors != 1 || r.ProducedBytes != 0 || r.FetchedBytes != size {
+			t.Errorf("reader: %+v; it fetched %d bytes", r, size)
+		}
+		_ = reader.nc.Close()
+		testenv.Eventually(t, "the reader is listed as disconnected", func() bool {
+			r := bySoftware()["reader 1.0"]
+			return r.Connections == 0 && !r.Disconnected.IsZero() && r.FetchedBytes == size
+		})
 	})
 }
 

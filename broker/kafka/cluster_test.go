@@ -3,11 +3,8 @@ package kafka
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"net"
+	"maps"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,118 +13,54 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
-	port "chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
-	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/test/testenv"
 )
 
-// cluster is several nodes in this process, each with its own sockets.
+// cluster is a cluster of package brokertest whose nodes have Kafka servers.
 type cluster struct {
 	t     *testing.T
-	nodes map[int32]*testNode
-	ports map[int32]*port.Server
+	nodes map[int32]*testNode // those that are running
 }
 
-// startCluster starts nodes on empty disks. pairs are KEY=VALUE settings.
+// startCluster starts nodes on empty disks, each in its own rack. pairs are KEY=VALUE settings.
 func startCluster(t *testing.T, ids []int32, pairs ...string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, nodes: map[int32]*testNode{}, ports: map[int32]*port.Server{}}
-	listeners, addresses := map[int32]net.Listener{}, []string(nil)
-	for _, id := range ids {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		listeners[id], addresses = l, append(addresses, l.Addr().String())
-		p := port.New()
-		c.ports[id] = p
-		go func() { _ = p.Serve(l) }()
+	settings := append([]string{noRebalanceDelay, "offsets.topic.num.partitions=6"}, pairs...)
+	machines := brokertest.NewCluster(t, ids, settings...)
+	c := &cluster{t: t, nodes: map[int32]*testNode{}}
+	for id, n := range machines.Nodes {
+		n.Settings = append(n.Settings, fmt.Sprint("broker.rack=r", id))
+		n.Options.OpenFiles = 64
+		c.nodes[id] = withServer(t, n, Options{})
+		t.Cleanup(n.Stop)
 	}
-	var wait sync.WaitGroup
-	var mu sync.Mutex
-	for i, id := range ids {
-		wait.Go(func() {
-			others := slices.Delete(slices.Clone(addresses), i, i+1)
-			own := []string{
-				fmt.Sprintf("node.id=%d", id), fmt.Sprintf("broker.rack=r%d", id),
-				"chronik.peers=" + strings.Join(others, ","),
-			}
-			n, err := c.open(append(own, pairs...), c.ports[id], addresses[i])
-			if err != nil {
-				t.Errorf("node %d: %v", id, err)
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			c.nodes[id] = n
-		})
-	}
-	wait.Wait()
-	t.Cleanup(func() {
-		for id := range c.nodes {
-			c.stop(id)
-		}
-	})
-	if t.Failed() {
-		t.FailNow()
-	}
-	testenv.Eventually(t, "all nodes to be live voters", func() bool {
-		for _, n := range c.nodes {
-			if len(n.b.Raft().ConfState.GetVoters()) != len(ids) || n.b.Image().LiveBrokers() != len(ids) {
-				return false
-			}
-		}
-		return true
-	})
+	machines.Start(ids...)
+	machines.AwaitVoters(len(ids))
 	return c
 }
 
-func (c *cluster) open(pairs []string, to *port.Server, address string) (*testNode, error) {
-	cfg := config.New()
-	for _, p := range append([]string{
-		"group.initial.rebalance.delay.ms=0", "chronik.journal.segment.bytes=4194304", "offsets.topic.num.partitions=6",
-	}, pairs...) {
-		if err := cfg.SetPair(p, config.Flag, "test"); err != nil {
-			return nil, err
-		}
-	}
-	b, err := broker.Open(c.t.Context(), broker.Options{
-		DataDir: "data", Config: cfg, FS: vfstest.NewMem(1), Logger: slog.New(slog.DiscardHandler), Version: "test",
-		OpenFiles: 64, Peer: to, PeerAddress: address,
-	})
-	if err != nil {
-		return nil, err
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, err
-	}
-	at := metadata.Endpoint{Name: "PLAINTEXT", Host: "127.0.0.1", Port: uint16(l.Addr().(*net.TCPAddr).Port)}
-	n := &testNode{t: c.t, b: b, s: New(b, Options{}), addr: l.Addr().String(), done: make(chan error, 1)}
-	go func() { n.done <- n.s.Serve(l) }()
-	return n, b.SetListeners(c.t.Context(), []metadata.Endpoint{at})
-}
-
-// stop shuts a node down gracefully.
+// stop shuts a node down after it has handed its leaderships over.
 func (c *cluster) stop(id int32) {
-	n := c.nodes[id]
-	delete(c.nodes, id)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	if len(c.nodes) > 0 {
-		n.b.ControlledShutdown(ctx)
-	}
-	n.stop()
-	_ = c.ports[id].Shutdown(ctx)
+	c.nodes[id].ControlledShutdown(ctx)
+	c.stopAtOnce(id)
+}
+
+// stopAtOnce shuts a node down without handing its leaderships over.
+func (c *cluster) stopAtOnce(id int32) {
+	c.nodes[id].Stop()
+	delete(c.nodes, id)
 }
 
 // create creates a topic with one partition and returns its leader, once every node sees the full ISR.
 func (c *cluster) create(name string, replicas ...int32) (leader int32) {
 	c.t.Helper()
 	n := c.any()
-	r := n.b.CreateTopics(c.t.Context(), []broker.TopicSpec{
+	r := n.CreateTopics(c.t.Context(), []broker.TopicSpec{
 		{Name: name, Partitions: -1, ReplicationFactor: -1, Assignment: map[int32][]int32{0: replicas}},
 	}, false)[0]
 	if r.Err != nil {
@@ -135,41 +68,39 @@ func (c *cluster) create(name string, replicas ...int32) (leader int32) {
 	}
 	testenv.Eventually(c.t, name+" to have a leader", func() bool {
 		for _, n := range c.nodes {
-			t := n.b.Image().Topics[name]
+			t := n.Image().Topics[name]
 			if t == nil || t.Partitions[0].Leader < 0 || len(t.Partitions[0].ISR) != len(replicas) {
 				return false
 			}
 		}
-		leader = n.b.Image().Topics[name].Partitions[0].Leader
-		_, err := c.nodes[leader].b.Log(name, 0)
+		leader = n.Image().Topics[name].Partitions[0].Leader
+		_, err := c.nodes[leader].Log(name, 0)
 		return err == nil
 	})
 	return leader
 }
 
-func (c *cluster) any() *testNode {
-	for _, n := range c.nodes {
-		return n
-	}
-	return nil
-}
+// any returns the running node with the lowest ID.
+func (c *cluster) any() *testNode { return c.nodes[slices.Min(slices.Collect(maps.Keys(c.nodes)))] }
 
 // TestCluster sends the common client requests to a cluster of three nodes.
 func TestCluster(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, []int32{7, 11, 42}, "replica.lag.time.max.ms=60000", "min.insync.replicas=2")
-	leader := c.create("t", 11, 42, 7)
-	if leader != 11 {
-		t.Errorf("node %d leads, the first replica is 11", leader)
-	}
-	t.Run("metadata", func(t *testing.T) { c.sameMetadata(t) })
-	t.Run("wrong node", func(t *testing.T) { c.wrongNode(t) })
-	t.Run("placement", func(t *testing.T) { c.placement(t) })
-	t.Run("coordinator", func(t *testing.T) { c.coordinator(t) })
-	t.Run("new leader", func(t *testing.T) { c.newLeader(t) })
-	t.Run("client", func(t *testing.T) { c.client(t) })
-	t.Run("too few in sync", func(t *testing.T) { c.tooFew(t) })
-	t.Run("timeout", func(t *testing.T) { c.timeout(t) })
+	brokertest.Run(t, func(t *testing.T) {
+		c := startCluster(t, []int32{7, 11, 42}, "replica.lag.time.max.ms=60000", "min.insync.replicas=2")
+		leader := c.create("t", 11, 42, 7)
+		if leader != 11 {
+			t.Errorf("node %d leads, the first replica is 11", leader)
+		}
+		c.sameMetadata(t)
+		c.wrongNode(t)
+		c.placement(t)
+		c.coordinator(t)
+		c.newLeader(t)
+		c.client(t)
+		c.tooFew(t)
+		c.timeout(t)
+	})
 }
 
 func (c *cluster) sameMetadata(t *testing.T) {
@@ -180,11 +111,11 @@ func (c *cluster) sameMetadata(t *testing.T) {
 		for _, b := range m.Brokers {
 			brokers = append(brokers, b.NodeID)
 			if b.Rack == nil || *b.Rack != fmt.Sprintf("r%d", b.NodeID) ||
-				fmt.Sprintf("%s:%d", b.Host, b.Port) != c.nodes[b.NodeID].addr {
+				fmt.Sprintf("%s:%d", b.Host, b.Port) != c.nodes[b.NodeID].Address() {
 				t.Errorf("node %d says of %d: %+v", id, b.NodeID, b)
 			}
 		}
-		if !slices.Equal(brokers, []int32{7, 11, 42}) || m.ControllerID != c.any().b.Controller() {
+		if !slices.Equal(brokers, []int32{7, 11, 42}) || m.ControllerID != c.any().Controller() {
 			t.Errorf("node %d: brokers %v, controller %d", id, brokers, m.ControllerID)
 		}
 		if q := m.Topics[0].Partitions[0]; q.Leader != 11 || !slices.Equal(q.Replicas, []int32{11, 42, 7}) ||
@@ -201,13 +132,13 @@ func (c *cluster) sameMetadata(t *testing.T) {
 // wrongNode: a follower responds with the leader's ID and endpoint.
 func (c *cluster) wrongNode(t *testing.T) {
 	p := c.nodes[7].dial()
-	id := c.nodes[7].b.Image().Topics["t"].ID
+	id := c.nodes[7].Image().Topics["t"].ID
 	w := roundTrip[*kmsg.ProduceResponse](p, produceTo(12, "t", id, 0, -1, batchOf("a")))
 	if r := w.Topics[0].Partitions[0]; r.ErrorCode != kerr.NotLeaderForPartition.Code ||
 		r.CurrentLeader.LeaderID != 11 {
 		t.Errorf("produce: %+v", r)
 	}
-	if len(w.Brokers) != 1 || fmt.Sprintf("%s:%d", w.Brokers[0].Host, w.Brokers[0].Port) != c.nodes[11].addr {
+	if len(w.Brokers) != 1 || fmt.Sprintf("%s:%d", w.Brokers[0].Host, w.Brokers[0].Port) != c.nodes[11].Address() {
 		t.Errorf("produce names %+v", w.Brokers)
 	}
 	f := roundTrip[*kmsg.FetchResponse](p, fetchFrom(16, "t", id, 0, 0))
@@ -232,7 +163,7 @@ func (c *cluster) placement(t *testing.T) {
 		t.Errorf("more partitions: %v", kerr.ErrorForCode(r.ErrorCode))
 	}
 	leads := map[int32]int{}
-	for _, q := range c.nodes[7].b.Image().Topics["of2"].Partitions {
+	for _, q := range c.nodes[7].Image().Topics["of2"].Partitions {
 		if leads[q.Replicas[0]]++; len(q.Replicas) != 2 || q.Replicas[0] == q.Replicas[1] {
 			t.Errorf("replicas %v", q.Replicas)
 		}
@@ -275,8 +206,8 @@ func (c *cluster) coordinator(t *testing.T) {
 		})
 	}
 	// Move the coordinator to the next replica.
-	part, _ := c.nodes[first].b.FindCoordinator(metadata.OffsetsTopic, "g")
-	replicas := slices.Clone(c.nodes[first].b.Image().Topics[metadata.OffsetsTopic].Partitions[part].Replicas)
+	part, _ := c.nodes[first].FindCoordinator(metadata.OffsetsTopic, "g")
+	replicas := slices.Clone(c.nodes[first].Image().Topics[metadata.OffsetsTopic].Partitions[part].Replicas)
 	if len(replicas) != 3 {
 		t.Fatalf("%s has replicas %v", metadata.OffsetsTopic, replicas)
 	}
@@ -322,7 +253,7 @@ func (c *cluster) lead(t *testing.T, topic string, partition int32, replicas []i
 // newLeader: a leader change ends a long poll at once.
 func (c *cluster) newLeader(t *testing.T) {
 	p := c.nodes[11].dial()
-	req := fetchFrom(16, "t", c.nodes[11].b.Image().Topics["t"].ID, 0, 0)
+	req := fetchFrom(16, "t", c.nodes[11].Image().Topics["t"].ID, 0, 0)
 	req.MaxWaitMillis = 25_000
 	p.send(req)
 	testenv.Eventually(t, "the long poll to start", func() bool { return c.nodes[11].unapplied() == 1 })
@@ -337,10 +268,10 @@ func (c *cluster) newLeader(t *testing.T) {
 func (c *cluster) client(t *testing.T) {
 	var seeds []string
 	for _, n := range c.nodes {
-		seeds = append(seeds, n.addr)
+		seeds = append(seeds, n.Address())
 	}
-	cl, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic("t"), kgo.ConsumeTopics("t"),
-		kgo.RecordDeliveryTimeout(time.Minute))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.Dialer(brokertest.Dial), kgo.DefaultProduceTopic("t"),
+		kgo.ConsumeTopics("t"), kgo.RecordDeliveryTimeout(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -371,14 +302,14 @@ func (c *cluster) client(t *testing.T) {
 
 // tooFew: with fewer in-sync replicas than min.insync.replicas, a batch is rejected before it is written.
 func (c *cluster) tooFew(t *testing.T) {
-	n := c.nodes[c.any().b.Image().Topics["t"].Partitions[0].Leader]
-	l, err := n.b.Log("t", 0)
+	n := c.nodes[c.any().Image().Topics["t"].Partitions[0].Leader]
+	l, err := n.Log("t", 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	need := func(replicas string) {
 		op := config.Op{Key: "min.insync.replicas", Value: &replicas}
-		if err := n.b.AlterConfigs(t.Context(), broker.TopicResource, "t", []config.Op{op}, false); err != nil {
+		if err := n.AlterConfigs(t.Context(), broker.TopicResource, "t", []config.Op{op}, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -395,12 +326,10 @@ func (c *cluster) tooFew(t *testing.T) {
 
 // timeout: when the followers are down, acks=all times out and acks=1 succeeds.
 func (c *cluster) timeout(t *testing.T) {
-	leader := c.any().b.Image().Topics["t"].Partitions[0].Leader
+	leader := c.any().Image().Topics["t"].Partitions[0].Leader
 	for id := range c.nodes {
 		if id != leader {
-			_ = c.ports[id].Shutdown(t.Context())
-			c.nodes[id].stop()
-			delete(c.nodes, id)
+			c.stopAtOnce(id)
 		}
 	}
 	p := c.nodes[leader].dial()

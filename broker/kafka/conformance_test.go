@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/brokertest"
 )
 
 // sampleRequest returns a request that gives its handler work to do. It assumes that topic t exists with one partition.
@@ -218,61 +220,66 @@ func fetchFrom(version int16, topic string, id [16]byte, partition int32, offset
 // decode with no bytes left over, and equal kmsg's encoding of it.
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, Options{})
-	topic := n.create("t", 1)
-	p := n.dial()
-	find := withVersion(kmsg.NewPtrFindCoordinatorRequest(), 0)
-	find.CoordinatorKey = "g"
-	for roundTrip[*kmsg.FindCoordinatorResponse](p, find).ErrorCode != 0 {
-	}
-	versions := roundTrip[*kmsg.ApiVersionsResponse](p, sampleRequest(keyAPIVersions, 4, topic))
-	if len(versions.ApiKeys) != len(supportedAPIs()) {
-		t.Fatalf("%d keys are advertised, %d are served", len(versions.ApiKeys), len(supportedAPIs()))
-	}
-	pairs := 0
-	for _, k := range versions.ApiKeys {
-		for v := k.MinVersion; v <= k.MaxVersion; v++ {
-			pairs++
-			t.Run(fmt.Sprintf("%s/%d", kmsg.NameForKey(k.ApiKey), v), func(t *testing.T) {
-				p := n.dial()
-				p.t = t
-				for _, req := range []kmsg.Request{
-					sampleRequest(k.ApiKey, v, topic), withVersion(kmsg.RequestForKey(k.ApiKey), v),
-				} {
-					if k.ApiKey == keyProduce && len(req.(*kmsg.ProduceRequest).Topics) == 0 {
-						req.(*kmsg.ProduceRequest).Acks = 1
-					}
-					resp := roundTrip[kmsg.Response](p, req)
-					if resp.GetVersion() != v {
-						t.Errorf("version %d", resp.GetVersion())
-					}
-					if bad := findUnknownServerError(reflect.ValueOf(resp)); bad != "" {
-						t.Errorf("%T: %s is UNKNOWN_SERVER_ERROR", resp, bad)
-					}
-				}
-			})
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{})
+		topic := n.create("t", 1)
+		p := n.dial()
+		find := withVersion(kmsg.NewPtrFindCoordinatorRequest(), 0)
+		find.CoordinatorKey = "g"
+		for roundTrip[*kmsg.FindCoordinatorResponse](p, find).ErrorCode != 0 {
+		}
+		versions := roundTrip[*kmsg.ApiVersionsResponse](p, sampleRequest(keyAPIVersions, 4, topic))
+		if len(versions.ApiKeys) != len(supportedAPIs()) {
+			t.Fatalf("%d keys are advertised, %d are served", len(versions.ApiKeys), len(supportedAPIs()))
+		}
+		pairs := 0
+		for _, k := range versions.ApiKeys {
+			for v := k.MinVersion; v <= k.MaxVersion; v++ {
+				pairs++
+				n.dial().checkConformance(k.ApiKey, v, topic)
+			}
+		}
+		t.Logf("%d (API key, version) pairs are advertised, and kmsg decodes their responses to the last byte", pairs)
+	})
+}
+
+// checkConformance sends a sample request and an empty one.
+func (p *peer) checkConformance(key, version int16, topic [16]byte) {
+	defer p.nc.Close()
+	for _, req := range []kmsg.Request{sampleRequest(key, version, topic),
+		withVersion(kmsg.RequestForKey(key), version)} {
+		if produce, ok := req.(*kmsg.ProduceRequest); ok && len(produce.Topics) == 0 {
+			produce.Acks = 1
+		}
+		resp := roundTrip[kmsg.Response](p, req)
+		if resp.GetVersion() != version {
+			p.t.Errorf("%T has version %d, want %d", resp, resp.GetVersion(), version)
+		}
+		if bad := findUnknownServerError(reflect.ValueOf(resp)); bad != "" {
+			p.t.Errorf("%T version %d: %s is UNKNOWN_SERVER_ERROR", resp, version, bad)
 		}
 	}
-	t.Logf("%d (API key, version) pairs are advertised, and kmsg decodes their responses to the last byte", pairs)
 }
 
 // TestOldProduce: the versions that are advertised only for old librdkafka are rejected in their own response format,
 // and have the same size limits as the others.
 func TestOldProduce(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, Options{FrameTimeout: 100 * time.Millisecond})
-	n.create("t", 1)
-	for v := int16(0); v < 3; v++ {
-		req := produceTo(v, "t", [16]byte{}, 0, -1, batchOf("a"))
-		p := n.dial()
-		if got := roundTrip[*kmsg.ProduceResponse](p,
-			req).Topics[0].Partitions[0]; got.ErrorCode != kerr.UnsupportedVersion.Code || got.BaseOffset != -1 {
-			t.Errorf("version %d: %+v", v, got)
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{FrameTimeout: 100 * time.Millisecond})
+		n.create("t", 1)
+		for v := int16(0); v < 3; v++ {
+			req := produceTo(v, "t", [16]byte{}, 0, -1, batchOf("a"))
+			p := n.dial()
+			if got := roundTrip[*kmsg.ProduceResponse](p,
+				req).Topics[0].Partitions[0]; got.ErrorCode != kerr.UnsupportedVersion.Code || got.BaseOffset != -1 {
+				t.Errorf("version %d: %+v", v, got)
+			}
+			req.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, maxElements)
+			p.send(req)
+			p.expectClosed()
 		}
-		req.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, maxElements)
-		p.send(req)
-		p.expectClosed()
-	}
+	})
 }
 
 // findUnknownServerError returns the path of an error code -1, which no response may contain.

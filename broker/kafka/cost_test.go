@@ -17,23 +17,12 @@ import (
 	"chronik.dev/chronik/test/testenv"
 )
 
-// countingListener counts the reads and writes of its connections. Each is at least one system call.
-type countingListener struct {
-	net.Listener
-	reads, writes atomic.Int64
-}
-
-func (c *countingListener) Accept() (net.Conn, error) {
-	nc, err := c.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &countedConn{nc, c}, nil
-}
+// callCounts are the reads and writes of connections. Each is at least one system call.
+type callCounts struct{ reads, writes atomic.Int64 }
 
 type countedConn struct {
 	net.Conn
-	c *countingListener
+	c *callCounts
 }
 
 func (c *countedConn) Read(b []byte) (int, error) {
@@ -67,16 +56,19 @@ func (c cost) minus(d cost) cost {
 // meter measures a node together with the test's client.
 type meter struct {
 	*testNode
-	l    *countingListener
-	disk *vfstest.Faulty
+	calls callCounts
+	disk  *vfstest.Faulty
 }
 
 func newMeter(t *testing.T) *meter {
-	m := &meter{l: &countingListener{}, disk: vfstest.NewFaulty(vfs.OS)}
-	t.Chdir(t.TempDir()) // the node's directory is "data"
-	m.testNode = startWithListener(t, m.disk, func(l net.Listener) net.Listener { m.l.Listener = l; return m.l },
-		Options{},
+	m := &meter{disk: vfstest.NewFaulty(vfs.OS)}
+	dir := t.TempDir()
+	m.testNode = newNode(t, Options{}, "chronik.journal.segment.bytes=4194304",
 		"chronik.checkpoint.interval.ms=3600000", "log.retention.check.interval.ms=3600000")
+	m.Options.FS = m.disk
+	m.Options.DataDir = dir
+	m.WrapListener = wrapConns(func(nc net.Conn) net.Conn { return &countedConn{nc, &m.calls} })
+	m.Start()
 	return m
 }
 
@@ -85,7 +77,7 @@ func (m *meter) now() cost {
 	var mem runtime.MemStats
 	runtime.ReadMemStats(&mem)
 	c := cost{
-		reads: m.l.reads.Load(), writes: m.l.writes.Load(), fileReads: m.disk.Count(vfstest.OpRead),
+		reads: m.calls.reads.Load(), writes: m.calls.writes.Load(), fileReads: m.disk.Count(vfstest.OpRead),
 		fileWrites: m.disk.Count(vfstest.OpWrite),
 		fileSyncs:  m.disk.Count(vfstest.OpSync) + m.disk.Count(vfstest.OpSyncFS) + m.disk.Count(vfstest.OpSyncDir),
 		mallocs:    mem.Mallocs, bytes: mem.TotalAlloc,
@@ -119,6 +111,7 @@ func (p *peer) exchange(request, buffer []byte) {
 // TestCost guards the system calls and allocations of one request against regressions. The requests are sequential and
 // share nothing; under load, one fsync serves many.
 func TestCost(t *testing.T) {
+	needKernel(t)
 	if testenv.Race {
 		t.Skip("the race detector's own allocations would count")
 	}
@@ -132,7 +125,7 @@ func TestCost(t *testing.T) {
 	}
 	produce := request(keyProduce, 9, produceTo(9, "t", id, 0, -1, batchOf(strings.Repeat("v", 1024))))
 	// Make the WAL roll past its first, small segment and start preparing further ones.
-	for i := 0; i < 100 || m.b.Stats().WAL.Rolls == 0; i++ {
+	for i := 0; i < 100 || m.Stats().WAL.Rolls == 0; i++ {
 		produce()
 	}
 	// Wait until that background work has finished.
@@ -162,7 +155,7 @@ func TestCost(t *testing.T) {
 	fetch := request(keyFetch, 13, withPartitionLimit(fetchFrom(13, "", id, 0, 9), 8<<10))
 	check("fetch 8 KiB from memory", m.measure(n, fetch), 0, 0, 27, 12<<10)
 
-	l, err := m.b.Log("t", 0)
+	l, err := m.Log("t", 0)
 	if err != nil {
 		t.Fatal(err)
 	}

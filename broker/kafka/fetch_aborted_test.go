@@ -16,12 +16,12 @@ import (
 // Meanwhile the record leaves the log, and its transaction leaves the .txnindex. The consumer must not get it.
 func TestAbortedRemovedDuringFetch(t *testing.T) {
 	t.Parallel()
-	later := time.Now().Add(30 * 24 * time.Hour).UnixMilli()
+	later := func() int64 { return time.Now().Add(30 * 24 * time.Hour).UnixMilli() }
 	for name, remove := range map[string]func(*partition.Log){
 		"compaction": func(l *partition.Log) {
 			_ = l.Compact(partition.CompactOptions{Now: time.Now().UnixMilli(), KeyTableBytes: 4096})
 		},
-		"retention": func(l *partition.Log) { l.ApplyRetention(later, true) },
+		"retention": func(l *partition.Log) { l.ApplyRetention(later(), true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -35,7 +35,7 @@ func TestAbortedRemovedDuringFetch(t *testing.T) {
 					return c.node.s.fetchMemory.inUse() > 0
 				})
 
-				l.Roll(later)
+				l.Roll(later())
 				testenv.Eventually(t, "the transaction to leave the log", func() bool {
 					remove(l.Log)
 					aborted, _ := l.Aborted(0, 2)

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -12,9 +13,17 @@ import (
 
 // FuzzServe: no frame makes the server panic. All inputs run against the same node.
 func FuzzServe(f *testing.F) {
-	n := startNode(f, Options{}, "offsets.topic.num.partitions=1")
+	n := newNode(f, Options{}, "offsets.topic.num.partitions=1")
+	n.NewServer = nil // the inputs bypass the listener
+	n.Start()
+	n.s = New(n.Broker, Options{})
+	f.Cleanup(func() {
+		if err := n.s.Shutdown(context.Background()); err != nil {
+			f.Error(err)
+		}
+	})
 	id := n.create("t", 1)
-	if err := n.b.EnsureOffsetsTopic(f.Context()); err != nil {
+	if err := n.EnsureOffsetsTopic(f.Context()); err != nil {
 		f.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(7, 8))

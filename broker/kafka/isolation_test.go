@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/test/testenv"
 )
@@ -64,17 +65,19 @@ func TestTransactionInDeletedTopic(t *testing.T) {
 // TestTransactionsNeedFeature: without transaction.version, no transactional producer can start.
 func TestTransactionsNeedFeature(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, Options{})
-	off := []broker.FeatureUpdate{{Name: metadata.TransactionVersion, Downgrade: true}}
-	if err := n.b.UpdateFeatures(t.Context(), off, false); err != nil {
-		t.Fatal(err)
-	}
-	p, id := n.dial(), "x"
-	find := &kmsg.FindCoordinatorRequest{Version: 4, CoordinatorType: 1, CoordinatorKeys: []string{id}}
-	begin := &kmsg.InitProducerIDRequest{Version: 2, TransactionalID: &id, TransactionTimeoutMillis: 1000}
-	found := roundTrip[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0].ErrorCode
-	begun := roundTrip[*kmsg.InitProducerIDResponse](p, begin).ErrorCode
-	if found != kerr.InvalidRequest.Code || begun != kerr.InvalidRequest.Code {
-		t.Errorf("FindCoordinator gets error code %d, InitProducerId %d", found, begun)
-	}
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{})
+		off := []broker.FeatureUpdate{{Name: metadata.TransactionVersion, Downgrade: true}}
+		if err := n.UpdateFeatures(t.Context(), off, false); err != nil {
+			t.Fatal(err)
+		}
+		p, id := n.dial(), "x"
+		find := &kmsg.FindCoordinatorRequest{Version: 4, CoordinatorType: 1, CoordinatorKeys: []string{id}}
+		begin := &kmsg.InitProducerIDRequest{Version: 2, TransactionalID: &id, TransactionTimeoutMillis: 1000}
+		found := roundTrip[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0].ErrorCode
+		begun := roundTrip[*kmsg.InitProducerIDResponse](p, begin).ErrorCode
+		if found != kerr.InvalidRequest.Code || begun != kerr.InvalidRequest.Code {
+			t.Errorf("FindCoordinator gets error code %d, InitProducerId %d", found, begun)
+		}
+	})
 }

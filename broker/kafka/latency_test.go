@@ -1,12 +1,14 @@
 package kafka
 
 import (
+	"net"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/test/testenv"
@@ -32,45 +34,60 @@ func TestLatencyBuckets(t *testing.T) {
 	}
 }
 
+// slowConn takes a millisecond for each write. Without it, a request takes no virtual time.
+type slowConn struct{ net.Conn }
+
+func newSlowConn(nc net.Conn) net.Conn { return slowConn{nc} }
+
+func (c slowConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return c.Conn.Write(b)
+}
+
 // TestCounts: produced and fetched records are counted once, per partition and in total, and the total survives the
 // topic's deletion. Every response is in the latency histogram, without the time of its long poll.
 func TestCounts(t *testing.T) {
-	n := startNode(t, Options{})
-	id := n.create("t", 1)
-	p := n.dial()
-	sent := batchOf("a", "b", "c", "d")
-	for range 2 {
-		roundTrip[*kmsg.ProduceResponse](p, produceTo(9, "t", id, 0, -1, sent))
-	}
-	roundTrip[*kmsg.ProduceResponse](p, produceTo(9, "t", id, 0, -1, sent[:len(sent)-1])) // rejected
-	dup := produceTo(9, "t", id, 0, -1, buildBatch(batch.None, 0, 7, 0, 0, "e"))
-	for range 2 {
-		roundTrip[*kmsg.ProduceResponse](p, dup)
-	}
-	fetched := roundTrip[*kmsg.FetchResponse](p, fetchFrom(13, "", id, 0, 0)).Topics[0].Partitions[0].RecordBatches
-	poll := fetchFrom(13, "", id, 0, 9)
-	poll.MaxWaitMillis, poll.MinBytes = 300, 1
-	roundTrip[*kmsg.FetchResponse](p, poll)
-	want := stats.Traffic{
-		ProducedRecords: 9, ProducedBytes: uint64(2*len(sent) + len(buildBatch(batch.None, 0, 7, 0, 0, "e"))),
-		FetchedRecords: 9, FetchedBytes: uint64(len(fetched)),
-	}
-	if got := n.b.Partitions()[0].Traffic; got != want {
-		t.Errorf("counted %+v, want %+v", got, want)
-	}
-	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TopicNames, req.TimeoutMillis = []string{"t"}, 10000
-	roundTrip[*kmsg.DeleteTopicsResponse](p, withVersion(req, 5))
-	if got := n.b.Stats().Traffic; got != want {
-		t.Errorf("when the topic is gone: counted %+v, want %+v", got, want)
-	}
-	testenv.Eventually(t, "all responses to be counted", func() bool {
-		produce := n.requests("Produce")
-		return produce.Latency.Count() == 5 && produce.Count == 5 && n.requests("Fetch").Latency.Count() == 2
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		n := newNode(t, Options{})
+		n.WrapListener = wrapConns(newSlowConn)
+		n.Start()
+		id := n.create("t", 1)
+		p := n.dial()
+		sent := batchOf("a", "b", "c", "d")
+		for range 2 {
+			roundTrip[*kmsg.ProduceResponse](p, produceTo(9, "t", id, 0, -1, sent))
+		}
+		roundTrip[*kmsg.ProduceResponse](p, produceTo(9, "t", id, 0, -1, sent[:len(sent)-1])) // rejected
+		dup := produceTo(9, "t", id, 0, -1, buildBatch(batch.None, 0, 7, 0, 0, "e"))
+		for range 2 {
+			roundTrip[*kmsg.ProduceResponse](p, dup)
+		}
+		fetched := roundTrip[*kmsg.FetchResponse](p, fetchFrom(13, "", id, 0, 0)).Topics[0].Partitions[0].RecordBatches
+		poll := fetchFrom(13, "", id, 0, 9)
+		poll.MaxWaitMillis, poll.MinBytes = 300, 1
+		roundTrip[*kmsg.FetchResponse](p, poll)
+		want := stats.Traffic{
+			ProducedRecords: 9, ProducedBytes: uint64(2*len(sent) + len(buildBatch(batch.None, 0, 7, 0, 0, "e"))),
+			FetchedRecords: 9, FetchedBytes: uint64(len(fetched)),
+		}
+		if got := n.Partitions()[0].Traffic; got != want {
+			t.Errorf("counted %+v, want %+v", got, want)
+		}
+		req := kmsg.NewPtrDeleteTopicsRequest()
+		req.TopicNames, req.TimeoutMillis = []string{"t"}, 10000
+		roundTrip[*kmsg.DeleteTopicsResponse](p, withVersion(req, 5))
+		if got := n.Stats().Traffic; got != want {
+			t.Errorf("when the topic is gone: counted %+v, want %+v", got, want)
+		}
+		testenv.Eventually(t, "all responses to be counted", func() bool {
+			produce := n.requests("Produce")
+			return produce.Latency.Count() == 5 && produce.Count == 5 && n.requests("Fetch").Latency.Count() == 2
+		})
+		if seconds := n.requests("Fetch").Latency.Sum; seconds == 0 || seconds >= 0.3 {
+			t.Errorf("a fetch that waited 300 ms took %v s", seconds)
+		}
 	})
-	if seconds := n.requests("Fetch").Latency.Sum; seconds == 0 || seconds >= 0.3 {
-		t.Errorf("a fetch that waited 300 ms took %v s", seconds)
-	}
 }
 
 // BenchmarkAnswered measures the cost of the counters per request: two clock readings and three additions.

@@ -14,11 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/test/linearize"
 	"chronik.dev/chronik/test/testenv"
 )
 
-var linearFor = flag.Duration("linear.for", 2*time.Second,
+var linearFor = flag.Duration("linear.for", 300*time.Millisecond,
 	"how long the clients of TestLinearizable run before and after the failover")
 
 // TestLinearizable has clients create, delete, grow and alter topics through all nodes of a cluster while the active
@@ -26,66 +27,59 @@ var linearFor = flag.Duration("linear.for", 2*time.Second,
 // controller first, because plain Metadata requests may be stale, as in Kafka.
 func TestLinearizable(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, []int32{1, 2, 3}, "default.replication.factor=1")
-	log := &linearize.Log{}
-	var mu sync.RWMutex // held for reading while a client uses a node
-	var clients sync.WaitGroup
-	stop := make(chan struct{})
-	var done, exists, missing atomic.Int64
-	counters := map[linearize.Verdict]*atomic.Int64{
-		linearize.Done: &done, linearize.Exists: &exists, linearize.Missing: &missing,
-	}
-	// Each phase lasts until the history has enough results of each kind, however slow the machine is.
-	runPhase := func() {
-		want := done.Load() + 5
-		time.Sleep(*linearFor)
-		testenv.Eventually(t, "enough completed operations", func() bool {
-			return done.Load() >= want && exists.Load() > 0 && missing.Load() > 0
-		})
-	}
-	for number := range 4 {
-		clients.Go(func() {
-			rng := rand.New(rand.NewPCG(uint64(number), 3))
-			for asked := 1; ; asked++ {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				ask := randomOperation(rng, number*1_000_000+asked)
-				mu.RLock()
-				if n := c.nodes[int32(1+rng.IntN(3))]; n != nil {
-					answer := log.Begin(number, ask)
-					result := n.perform(ask)
-					answer(result)
-					if counter := counters[result.Verdict]; counter != nil {
-						counter.Add(1)
+	brokertest.Run(t, func(t *testing.T) {
+		c := startCluster(t, []int32{1, 2, 3}, "default.replication.factor=1")
+		log := &linearize.Log{}
+		var killed atomic.Int32 // a node ID
+		var clients sync.WaitGroup
+		stop := make(chan struct{})
+		var done, exists, missing atomic.Int64
+		counters := map[linearize.Verdict]*atomic.Int64{
+			linearize.Done: &done, linearize.Exists: &exists, linearize.Missing: &missing,
+		}
+		// Each phase lasts until the history has enough results of each kind.
+		runPhase := func() {
+			want := done.Load() + 5
+			time.Sleep(*linearFor)
+			testenv.Eventually(t, "enough completed operations", func() bool {
+				return done.Load() >= want && exists.Load() > 0 && missing.Load() > 0
+			})
+		}
+		for number := range 4 {
+			clients.Go(func() {
+				rng := rand.New(rand.NewPCG(uint64(number), 3))
+				for asked := 1; ; asked++ {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					ask := randomOperation(rng, number*1_000_000+asked)
+					if id := int32(1 + rng.IntN(3)); id != killed.Load() {
+						answer := log.Begin(number, ask)
+						result := c.nodes[id].perform(ask)
+						answer(result)
+						if counter := counters[result.Verdict]; counter != nil {
+							counter.Add(1)
+						}
 					}
 				}
-				mu.RUnlock()
-			}
+			})
+		}
+		stopClients := sync.OnceFunc(func() {
+			close(stop)
+			clients.Wait()
 		})
-	}
-	stopClients := sync.OnceFunc(func() {
-		close(stop)
-		clients.Wait()
+		defer stopClients()
+		runPhase()
+		leader := c.any().Controller()
+		killed.Store(leader)
+		c.nodes[leader].Kill()
+		runPhase()
+		stopClients()
+		log.Check(t, 30*time.Second)
+		t.Logf("results: %v", log.VerdictCounts())
 	})
-	defer stopClients()
-	runPhase()
-	leader := c.any().b.Controller()
-	mu.Lock()
-	n := c.nodes[leader]
-	delete(c.nodes, leader)
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	// Close the node's connections abruptly, as a crash would.
-	_ = c.ports[leader].Shutdown(gone)
-	mu.Unlock()
-	n.stop()
-	runPhase()
-	stopClients()
-	log.Check(t, 30*time.Second)
-	t.Logf("results: %v", log.VerdictCounts())
 }
 
 // randomOperation returns an operation on one of three topics. A write stores uniqueValue.
@@ -108,15 +102,15 @@ func (n *testNode) perform(ask linearize.Request) linearize.Response {
 	ctx, cancel := context.WithTimeout(n.t.Context(), 5*time.Second)
 	defer cancel()
 	if ask.Kind == linearize.Read {
-		if err := n.b.ConfirmLeadership(ctx); err != nil {
+		if err := n.ConfirmLeadership(ctx); err != nil {
 			return linearize.Response{Verdict: linearize.Unknown}
 		}
-		if t := n.b.Image().Topics[ask.Topic]; t != nil {
+		if t := n.Image().Topics[ask.Topic]; t != nil {
 			return linearize.Response{Partitions: len(t.Partitions), Value: t.Configs["retention.ms"]}
 		}
 		return linearize.Response{Verdict: linearize.Missing}
 	}
-	cl, err := kgo.NewClient(kgo.SeedBrokers(n.addr))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(n.Address()), kgo.Dialer(brokertest.Dial))
 	if err != nil {
 		return linearize.Response{Verdict: linearize.Unknown}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -57,41 +58,49 @@ func TestOversizedRequestsDoNotDeadlock(t *testing.T) {
 
 // TestIdleConnectionsKeepNoFrames: a connection holds no memory for a large request that it has served.
 func TestIdleConnectionsKeepNoFrames(t *testing.T) {
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	n := startNode(t, Options{})
-	req := produceTo(12, "unknown", [16]byte{}, 0, 1, make([]byte, oversizedRecord))
-	const connections = 12
-	before := heap()
-	for range connections {
-		roundTrip[*kmsg.ProduceResponse](n.dial(), req)
-	}
-	if kept := heap() - before; kept > connections*oversizedRecord/2 {
-		t.Errorf("%d idle connections keep %d bytes", connections, kept)
-	}
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		heap := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
+		}
+		n := startNode(t, Options{})
+		req := produceTo(12, "unknown", [16]byte{}, 0, 1, make([]byte, oversizedRecord))
+		const connections = 12
+		before := heap()
+		for range connections {
+			roundTrip[*kmsg.ProduceResponse](n.dial(), req)
+		}
+		if kept := heap() - before; kept > connections*oversizedRecord/2 {
+			t.Errorf("%d idle connections keep %d bytes", connections, kept)
+		}
+	})
 }
 
 // TestOversizedFetchesWaitForMemory: a batch that exceeds the consumer's limits is read only when there is memory.
 func TestOversizedFetchesWaitForMemory(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, Options{FetchMemory: 8 << 20}, "message.max.bytes=8388608")
-	n.create("t", 1)
-	p, fetch := n.dial(), committedFetch()
-	p.produce("t", 0, strings.Repeat("x", oversizedRecord))
-	fetch.Topics[0].Partitions[0].PartitionMaxBytes = 1 << 20
-	fetched := func() int { return len(roundTrip[*kmsg.FetchResponse](p, fetch).Topics[0].Partitions[0].RecordBatches) }
-	// Simulate a consumer that is slow to read its response.
-	n.s.oversizedFetchMemory.adjust(oversizedRecord)
-	if got := fetched(); got != 0 {
-		t.Errorf("%d bytes were read without memory for them", got)
-	}
-	n.s.oversizedFetchMemory.adjust(-oversizedRecord)
-	if got := fetched(); got < oversizedRecord {
-		t.Errorf("%d bytes were read", got)
-	}
-	testenv.Eventually(t, "the memory to be released", func() bool { return n.s.Stats().FetchMemory == 0 })
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{FetchMemory: 8 << 20}, "message.max.bytes=8388608")
+		n.create("t", 1)
+		p, fetch := n.dial(), committedFetch()
+		p.produce("t", 0, strings.Repeat("x", oversizedRecord))
+		fetch.Topics[0].Partitions[0].PartitionMaxBytes = 1 << 20
+		fetched := func() int {
+			return len(roundTrip[*kmsg.FetchResponse](p,
+				fetch).Topics[0].Partitions[0].RecordBatches)
+		}
+		// Simulate a consumer that is slow to read its response.
+		n.s.oversizedFetchMemory.adjust(oversizedRecord)
+		if got := fetched(); got != 0 {
+			t.Errorf("%d bytes were read without memory for them", got)
+		}
+		n.s.oversizedFetchMemory.adjust(-oversizedRecord)
+		if got := fetched(); got < oversizedRecord {
+			t.Errorf("%d bytes were read", got)
+		}
+		testenv.Eventually(t, "the memory to be released", func() bool { return n.s.Stats().FetchMemory == 0 })
+	})
 }

@@ -1,120 +1,78 @@
 package kafka
 
 import (
-	"context"
 	"encoding/binary"
-	"flag"
 	"io"
-	"log/slog"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker"
-	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/internal/vfs"
-	"chronik.dev/chronik/internal/vfs/vfstest"
-	"chronik.dev/chronik/test/testenv"
 )
 
-// TestMain raises the default of -parallel. Most tests of this package wait for timers, not for a processor.
-func TestMain(m *testing.M) {
-	parallel := "8"
-	if testenv.Race {
-		parallel = "1" // several clusters at once are so slow under the race detector that their leases expire
-	}
-	if err := flag.Set("test.parallel", parallel); err != nil {
-		panic(err)
-	}
-	m.Run()
-}
-
-// testNode is a complete node in this process, with an in-memory disk and a real socket.
+// testNode is a node of package brokertest with a Kafka server.
 type testNode struct {
-	t    testing.TB
-	b    *broker.Broker
-	s    *Server
-	addr string
-	fs   *vfstest.Mem
-	done chan error // of Serve
+	*brokertest.Node
+	t testing.TB
+	s *Server // of the latest startup
+	// serverOptions take effect at the next startup.
+	serverOptions Options
 }
 
-// startNode starts a node. pairs are KEY=VALUE settings.
+// withServer makes a node serve the Kafka protocol.
+func withServer(t testing.TB, node *brokertest.Node, o Options) *testNode {
+	n := &testNode{Node: node, t: t, serverOptions: o}
+	n.NewServer = func(b *broker.Broker) brokertest.Server {
+		n.s = New(b, n.serverOptions)
+		return n.s
+	}
+	return n
+}
+
+// noRebalanceDelay lets a new group start at once.
+const noRebalanceDelay = "group.initial.rebalance.delay.ms=0"
+
+// newNode returns a single node that has not been started. pairs are KEY=VALUE settings.
+func newNode(t testing.TB, o Options, pairs ...string) *testNode {
+	return withServer(t, brokertest.NewNode(t, append([]string{noRebalanceDelay}, pairs...)...), o)
+}
+
+// startNode is newNode and Start.
 func startNode(t testing.TB, o Options, pairs ...string) *testNode {
 	t.Helper()
-	return startOn(t, vfstest.NewMem(1), o, pairs...)
-}
-
-func startOn(t testing.TB, fs *vfstest.Mem, o Options, pairs ...string) *testNode {
-	t.Helper()
-	n := startWithListener(t, fs, func(l net.Listener) net.Listener { return l }, o, pairs...)
-	n.fs = fs
+	n := newNode(t, o, pairs...)
+	n.Start()
 	return n
 }
 
-// startWithListener starts a node on the given file system. wrap can intercept its listener.
-func startWithListener(
-	t testing.TB, fs vfs.FS, wrap func(net.Listener) net.Listener, o Options, pairs ...string,
-) *testNode {
-	t.Helper()
-	return startWithLogger(t, fs, wrap, slog.New(slog.DiscardHandler), o, pairs...)
+// needKernel skips a test under -short. It is for tests that cannot run in virtual time.
+func needKernel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("uses real sockets in real time")
+	}
 }
 
-// startWithLogger is startWithListener with a logger for the broker. The server has its own in Options.
-func startWithLogger(
-	t testing.TB, fs vfs.FS, wrap func(net.Listener) net.Listener, log *slog.Logger, o Options, pairs ...string,
-) *testNode {
-	t.Helper()
-	cfg := config.New()
-	pairs = append([]string{"group.initial.rebalance.delay.ms=0", "chronik.journal.segment.bytes=4194304"}, pairs...)
-	for _, p := range pairs {
-		if err := cfg.SetPair(p, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b, err := broker.Open(t.Context(), broker.Options{
-		DataDir: "data", Config: cfg, FS: fs, Logger: log, Version: "test",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	port := l.Addr().(*net.TCPAddr).Port
-	name := cfg.Listeners()[0].Name
-	if err := b.SetListeners(t.Context(),
-		[]metadata.Endpoint{{Name: name, Host: "127.0.0.1", Port: uint16(port)}}); err != nil {
-		t.Fatal(err)
-	}
-	n := &testNode{t: t, b: b, s: New(b, o), addr: l.Addr().String(), done: make(chan error, 1)}
-	go func() { n.done <- n.s.ServeNamed(name, wrap(l)) }()
-	t.Cleanup(n.stop)
-	return n
+// wrapConns returns a value for Node.WrapListener that wraps each accepted connection.
+func wrapConns(wrap func(net.Conn) net.Conn) func(net.Listener) net.Listener {
+	return func(l net.Listener) net.Listener { return &wrappingListener{l, wrap} }
 }
 
-// stop shuts the node down. A second call does nothing.
-func (n *testNode) stop() {
-	if n.b == nil {
-		return
+type wrappingListener struct {
+	net.Listener
+	wrap func(net.Conn) net.Conn
+}
+
+func (l *wrappingListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	if err := n.s.Shutdown(ctx); err != nil {
-		n.t.Errorf("shutdown: %v", err)
-	}
-	if err := <-n.done; err != ErrServerClosed {
-		n.t.Errorf("serve: %v", err)
-	}
-	if err := n.b.Close(ctx); err != nil {
-		n.t.Errorf("close: %v", err)
-	}
-	n.b = nil
+	return l.wrap(nc), nil
 }
 
 // peer is a raw connection to a node.
@@ -124,16 +82,28 @@ type peer struct {
 	corr int32
 }
 
+// dialAddress opens a connection that fails after a minute, and is closed when the test ends.
+func dialAddress(t testing.TB, address string) *peer {
+	t.Helper()
+	nc, err := brokertest.Dial(t.Context(), "tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = nc.Close() })
+	_ = nc.SetDeadline(time.Now().Add(time.Minute))
+	return &peer{t: t, nc: nc}
+}
+
 func (n *testNode) dial() *peer {
 	n.t.Helper()
-	nc, err := net.Dial("tcp", n.addr)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { _ = nc.Close() })
-	_ = nc.SetDeadline(time.Now().Add(30 * time.Second))
-	return &peer{t: n.t, nc: nc}
+	return dialAddress(n.t, n.Address())
 }
+
+// host returns the IP address of the node.
+func (n *testNode) host() string { return netip.MustParseAddrPort(n.Address()).Addr().String() }
+
+// host returns the IP address of the client.
+func (p *peer) host() string { return p.nc.LocalAddr().(*net.TCPAddr).IP.String() }
 
 // frame returns a request frame with the matching header version.
 func frame(key, version int16, corr int32, flexible bool, body []byte) []byte {
@@ -226,7 +196,7 @@ func (p *peer) expectClosed() {
 // create creates a topic and returns its ID.
 func (n *testNode) create(name string, partitions int32) [16]byte {
 	n.t.Helper()
-	r := n.b.CreateTopics(n.t.Context(), []broker.TopicSpec{
+	r := n.CreateTopics(n.t.Context(), []broker.TopicSpec{
 		{Name: name, Partitions: partitions, ReplicationFactor: -1},
 	}, false)[0]
 	if r.Err != nil {

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"reflect"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/metadata/acl"
 )
 
@@ -53,43 +53,45 @@ func TestLikeKafkaWithACLs(t *testing.T) {
 		}
 		return
 	}
-	text, err := os.ReadFile(aclGolden)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := startNode(t, Options{}, append([]string{
-		"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0",
-	}, secured...)...)
-	// The transcript is that of a Kafka without share groups.
-	disable := &kmsg.UpdateFeaturesRequest{Version: 2, TimeoutMillis: 30_000}
-	disable.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "share.version", UpgradeType: 3}}
-	admin := (&aclTranscript{t: t, addr: n.addr}).connectAs("admin")
-	if code := roundTrip[*kmsg.UpdateFeaturesResponse](admin, disable).ErrorCode; code != 0 {
-		t.Fatalf("disable share groups: %s", kerrName(code))
-	}
-	want, got := map[string]string{}, map[string]string{}
-	read := func(lines []string, into map[string]string) {
-		for _, line := range lines {
-			name, outcome, _ := strings.Cut(line, ": ")
-			into[name] = outcome
+	brokertest.Run(t, func(t *testing.T) {
+		text, err := os.ReadFile(aclGolden)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	read(strings.Split(strings.TrimSpace(string(text)), "\n"), want)
-	read((&aclTranscript{t: t, addr: n.addr}).all(), got)
-	for name, outcome := range want {
-		ours, differs := aclDifferences[name]
-		if !differs {
-			ours = outcome
+		n := startNode(t, Options{}, append([]string{
+			"listeners=SASL_PLAINTEXT://127.0.0.1:0", "connection.failed.authentication.delay.ms=0",
+		}, secured...)...)
+		// The transcript is that of a Kafka without share groups.
+		disable := &kmsg.UpdateFeaturesRequest{Version: 2, TimeoutMillis: 30_000}
+		disable.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "share.version", UpgradeType: 3}}
+		admin := (&aclTranscript{t: t, addr: n.Address()}).connectAs("admin")
+		if code := roundTrip[*kmsg.UpdateFeaturesResponse](admin, disable).ErrorCode; code != 0 {
+			t.Fatalf("disable share groups: %s", kerrName(code))
 		}
-		if got[name] != ours {
-			t.Errorf("%s\n\tKafka:   %s\n\tchronik: %s", name, outcome, got[name])
+		want, got := map[string]string{}, map[string]string{}
+		read := func(lines []string, into map[string]string) {
+			for _, line := range lines {
+				name, outcome, _ := strings.Cut(line, ": ")
+				into[name] = outcome
+			}
 		}
-	}
-	for name := range got {
-		if _, there := want[name]; !there {
-			t.Errorf("%s is not in %s", name, aclGolden)
+		read(strings.Split(strings.TrimSpace(string(text)), "\n"), want)
+		read((&aclTranscript{t: t, addr: n.Address()}).all(), got)
+		for name, outcome := range want {
+			ours, differs := aclDifferences[name]
+			if !differs {
+				ours = outcome
+			}
+			if got[name] != ours {
+				t.Errorf("%s\n\tKafka:   %s\n\tchronik: %s", name, outcome, got[name])
+			}
 		}
-	}
+		for name := range got {
+			if _, there := want[name]; !there {
+				t.Errorf("%s is not in %s", name, aclGolden)
+			}
+		}
+	})
 }
 
 // aclDifferences lists chronik's results where they deliberately differ from Kafka's.
@@ -114,15 +116,7 @@ type aclTranscript struct {
 	lines []string
 }
 
-func (x *aclTranscript) dial() *peer {
-	nc, err := net.Dial("tcp", x.addr)
-	if err != nil {
-		x.t.Fatal(err)
-	}
-	x.t.Cleanup(func() { _ = nc.Close() })
-	_ = nc.SetDeadline(time.Now().Add(60 * time.Second))
-	return &peer{t: x.t, nc: nc}
-}
+func (x *aclTranscript) dial() *peer { return dialAddress(x.t, x.addr) }
 
 // connectAs returns a connection that has authenticated as user.
 func (x *aclTranscript) connectAs(user string) *peer {

@@ -224,7 +224,9 @@ func (x *transcript) describe(groups ...string) {
 				kerrName(g.ErrorCode), g.State, g.ProtocolType,
 				g.Protocol, len(g.Members), g.AuthorizedOperations)
 			for _, m := range g.Members {
-				x.note("describe group "+g.Group, "%q %q %q", m.ClientID, m.ClientHost, m.MemberAssignment)
+				// Kafka's client was at 127.0.0.1.
+				host := strings.Replace(m.ClientHost, x.p.host(), "127.0.0.1", 1)
+				x.note("describe group "+g.Group, "%q %q %q", m.ClientID, host, m.MemberAssignment)
 			}
 		}
 	}

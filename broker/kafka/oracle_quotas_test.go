@@ -3,13 +3,14 @@ package kafka
 import (
 	"fmt"
 	"math"
-	"net"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"chronik.dev/chronik/broker/brokertest"
 )
 
 const goldenQuotas = "testdata/quotas-4.3.txt"
@@ -20,30 +21,28 @@ const goldenQuotas = "testdata/quotas-4.3.txt"
 func TestQuotasLikeKafka(t *testing.T) {
 	t.Parallel()
 	if *record != "" {
-		nc, err := net.Dial("tcp", *record)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := (&transcript{p: &peer{t: t, nc: nc}}).quotas()
+		lines := (&transcript{p: dialAddress(t, *record)}).quotas()
 		if err := os.WriteFile(goldenQuotas, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	data, err := os.ReadFile(goldenQuotas)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := strings.Split(strings.TrimSpace(string(data)), "\n")
-	got := (&transcript{p: startNode(t, Options{}).dial()}).quotas()
-	if len(want) != len(got) {
-		t.Fatalf("%d lines, Kafka has %d", len(got), len(want))
-	}
-	for i := range want {
-		if got[i] != want[i] {
-			t.Errorf("Kafka:\n\t%s\nchronik:\n\t%s", want[i], got[i])
+	brokertest.Run(t, func(t *testing.T) {
+		data, err := os.ReadFile(goldenQuotas)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		want := strings.Split(strings.TrimSpace(string(data)), "\n")
+		got := (&transcript{p: startNode(t, Options{}).dial()}).quotas()
+		if len(want) != len(got) {
+			t.Fatalf("%d lines, Kafka has %d", len(got), len(want))
+		}
+		for i := range want {
+			if got[i] != want[i] {
+				t.Errorf("Kafka:\n\t%s\nchronik:\n\t%s", want[i], got[i])
+			}
+		}
+	})
 }
 
 func (x *transcript) quotas() []string {
@@ -132,16 +131,8 @@ func (x *transcript) describeQuotas() {
 
 // waits exceeds quotas. It uses a new connection for each request, because a throttled one is not read.
 func (x *transcript) waits() {
-	dial := func() *peer {
-		nc, err := net.Dial("tcp", x.p.nc.RemoteAddr().String())
-		if err != nil {
-			x.p.t.Fatal(err)
-		}
-		x.p.t.Cleanup(func() { _ = nc.Close() })
-		_ = nc.SetDeadline(time.Now().Add(30 * time.Second))
-		return &peer{t: x.p.t, nc: nc}
-	}
-	// The throttle time is compared in seconds, because the machine may be slow.
+	dial := func() *peer { return dialAddress(x.p.t, x.p.nc.RemoteAddr().String()) }
+	// The throttle time is compared in seconds, because Kafka's was recorded in real time.
 	told := func(name string, ms int32, about int32) {
 		x.note("told to wait after "+name, "%v, about %d s: %v", ms > 0, about,
 			ms <= (about+1)*1000 && ms >= (about-2)*1000)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/coordinator/share"
 )
 
@@ -31,9 +32,11 @@ func TestShareAdministrationLikeKafka(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n := startNode(t, Options{},
-		append([]string{"listeners=SASL_PLAINTEXT://127.0.0.1:0", fewShareStates}, secured...)...)
-	compareTranscript(t, file, transcribeShares(t, n.addr), shareDifferences)
+	brokertest.Run(t, func(t *testing.T) {
+		n := startNode(t, Options{},
+			append([]string{"listeners=SASL_PLAINTEXT://127.0.0.1:0", fewShareStates}, secured...)...)
+		compareTranscript(t, file, transcribeShares(t, n.Address()), shareDifferences)
+	})
 }
 
 // shareDifferences lists chronik's results where they deliberately differ from Kafka's.

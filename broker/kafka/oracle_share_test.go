@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/coordinator/share"
 )
 
@@ -349,21 +350,23 @@ func TestSharesLikeKafka(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	data, err := os.ReadFile(*shareFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := strings.Split(strings.TrimSpace(string(data)), "\n")
-	n := startNode(t, Options{}, fewShareStates, "group.share.record.lock.duration.ms=3600000",
-		"group.share.max.record.lock.duration.ms=3600000")
-	for at, got := range shareSequences(n.dial) {
-		for i := range got {
-			if got[i] != want[i] {
-				t.Errorf("with %s, after\n%s\nchronik: %s\nKafka:   %s", shareSettingsOf(*shareFirst+at),
-					strings.Join(got[:i], "\n"), got[i], want[i])
-				break
-			}
+	brokertest.Run(t, func(t *testing.T) {
+		data, err := os.ReadFile(*shareFile)
+		if err != nil {
+			t.Fatal(err)
 		}
-		want = want[len(got):]
-	}
+		want := strings.Split(strings.TrimSpace(string(data)), "\n")
+		n := startNode(t, Options{}, fewShareStates, "group.share.record.lock.duration.ms=3600000",
+			"group.share.max.record.lock.duration.ms=3600000")
+		for at, got := range shareSequences(n.dial) {
+			for i := range got {
+				if got[i] != want[i] {
+					t.Errorf("with %s, after\n%s\nchronik: %s\nKafka:   %s", shareSettingsOf(*shareFirst+at),
+						strings.Join(got[:i], "\n"), got[i], want[i])
+					break
+				}
+			}
+			want = want[len(got):]
+		}
+	})
 }

@@ -3,7 +3,6 @@ package kafka
 import (
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/batch"
 )
 
@@ -28,20 +28,18 @@ const golden = "testdata/kafka-4.3.txt"
 func TestLikeKafka(t *testing.T) {
 	t.Parallel()
 	if *record != "" {
-		nc, err := net.Dial("tcp", *record)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := (&transcript{p: &peer{t: t, nc: nc}}).all()
+		lines := (&transcript{p: dialAddress(t, *record)}).all()
 		if err := os.WriteFile(golden, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	got := (&transcript{
-		p: startNode(t, Options{}, "transaction.abort.timed.out.transaction.cleanup.interval.ms=100").dial(),
-	}).all()
-	compareTranscript(t, golden, got, differences)
+	brokertest.Run(t, func(t *testing.T) {
+		got := (&transcript{
+			p: startNode(t, Options{}, "transaction.abort.timed.out.transaction.cleanup.interval.ms=100").dial(),
+		}).all()
+		compareTranscript(t, golden, got, differences)
+	})
 }
 
 // compareTranscript compares chronik's lines with Kafka's in a file. differences has chronik's results, by name, where

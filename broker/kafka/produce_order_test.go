@@ -46,7 +46,7 @@ func TestRejectedBatchIsNotOvertaken(t *testing.T) {
 			create.Topics = []kmsg.CreateTopicsRequestTopic{{
 				Topic: topic, NumPartitions: -1, ReplicationFactor: -1,
 				ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{
-					{Replicas: []int32{c.node.b.NodeID()}},
+					{Replicas: []int32{c.node.NodeID()}},
 				},
 			}}
 			var pipeline []byte

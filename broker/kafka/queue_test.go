@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -14,13 +13,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/share"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -36,8 +35,8 @@ var queueSettings = []string{
 
 // startQueue starts a node whose topic jobs has one batch with the keys a to e. The group g has accepted the offsets 0
 // and 3, and has released the others.
-func startQueue(t *testing.T, fs *vfstest.Mem, pairs ...string) (*testNode, *shareMember) {
-	n := startOn(t, fs, Options{}, slices.Concat(queueSettings, pairs)...)
+func startQueue(t *testing.T, pairs ...string) (*testNode, *shareMember) {
+	n := startNode(t, Options{}, slices.Concat(queueSettings, pairs)...)
 	n.create("jobs", 1)
 	n.produceJobs(2*time.Hour, "a", "b", "c", "d", "e")
 	n.dial().setShareStart("g", "jobs", 0)
@@ -48,7 +47,7 @@ func startQueue(t *testing.T, fs *vfstest.Mem, pairs ...string) (*testNode, *sha
 }
 
 func (n *testNode) joinQueue(member string) *shareMember {
-	return &shareMember{p: n.dial(), group: "g", id: member, topic: n.b.Image().Topics["jobs"].ID}
+	return &shareMember{p: n.dial(), group: "g", id: member, topic: n.Image().Topics["jobs"].ID}
 }
 
 // produceJobs produces one batch with the given keys.
@@ -70,7 +69,7 @@ func (n *testNode) alterTopic(topic string, pairs ...string) {
 		name, value, _ := strings.Cut(pair, "=")
 		ops = append(ops, config.Op{Key: name, Value: &value})
 	}
-	err := n.b.AlterConfigs(n.t.Context(), int8(kmsg.ConfigResourceTypeTopic), topic, ops, false)
+	err := n.AlterConfigs(n.t.Context(), int8(kmsg.ConfigResourceTypeTopic), topic, ops, false)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -78,7 +77,7 @@ func (n *testNode) alterTopic(topic string, pairs ...string) {
 
 // waitForRemoval waits until partition 0 of a topic has no record before an offset.
 func (n *testNode) waitForRemoval(topic string, before int64) {
-	l, err := n.b.Log(topic, 0)
+	l, err := n.Log(topic, 0)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -95,138 +94,153 @@ func (n *testNode) waitForRemoval(topic string, before int64) {
 
 func TestQueueAfterDeleteRecords(t *testing.T) {
 	t.Parallel()
-	n, m := startQueue(t, vfstest.NewMem(1))
-	var offsets kadm.Offsets
-	offsets.AddOffset("jobs", 0, 2, -1) // inside the batch
-	deleted, err := kadm.NewClient(n.client()).DeleteRecords(t.Context(), offsets)
-	if err := errors.Join(err, deleted.Error()); err != nil {
-		t.Fatal(err)
-	}
-	m.expect("[2-2/2][4-4/2]")
+	brokertest.Run(t, func(t *testing.T) {
+		n, m := startQueue(t)
+		var offsets kadm.Offsets
+		offsets.AddOffset("jobs", 0, 2, -1) // inside the batch
+		deleted, err := kadm.NewClient(n.client()).DeleteRecords(t.Context(), offsets)
+		if err := errors.Join(err, deleted.Error()); err != nil {
+			t.Fatal(err)
+		}
+		m.expect("[2-2/2][4-4/2]")
+	})
 }
 
 func TestQueueAfterRetention(t *testing.T) {
 	t.Parallel()
-	n, m := startQueue(t, vfstest.NewMem(1))
-	n.alterTopic("jobs", "retention.ms=3600000")
-	n.waitForRemoval("jobs", 5)
-	n.produceJobs(0, "f")
-	m.expect("[5-5/1]")
+	brokertest.Run(t, func(t *testing.T) {
+		n, m := startQueue(t)
+		n.alterTopic("jobs", "retention.ms=3600000")
+		n.waitForRemoval("jobs", 5)
+		n.produceJobs(0, "f")
+		m.expect("[5-5/1]")
+	})
 }
 
 func TestQueueAfterCompaction(t *testing.T) {
 	t.Parallel()
-	n, m := startQueue(t, vfstest.NewMem(1))
-	n.produceJobs(2*time.Hour, "a", "b", "c", "d", "e")
-	compactAll := []string{"cleanup.policy=compact", "segment.ms=1", "max.compaction.lag.ms=1"}
-	n.alterTopic("jobs", compactAll...)
-	n.waitForRemoval("jobs", 5)
-	m.expect("[5-9/1]")
-	m.mustAcknowledge(5, 9, share.Release, share.Accept, share.Accept, share.Reject, share.Release)
+	brokertest.Run(t, func(t *testing.T) {
+		n, m := startQueue(t)
+		n.produceJobs(2*time.Hour, "a", "b", "c", "d", "e")
+		compactAll := []string{"cleanup.policy=compact", "segment.ms=1", "max.compaction.lag.ms=1"}
+		n.alterTopic("jobs", compactAll...)
+		n.waitForRemoval("jobs", 5)
+		m.expect("[5-9/1]")
+		m.mustAcknowledge(5, 9, share.Release, share.Accept, share.Accept, share.Reject, share.Release)
 
-	// The last record of a share partition is enough to load it.
-	n.alterTopic(metadata.ShareStateTopic, compactAll...)
-	states, _ := n.b.Log(metadata.ShareStateTopic, 0)
-	n.waitForRemoval(metadata.ShareStateTopic, states.LogEnd()-1)
-	n.stop()
-	startOn(t, n.fs, Options{}, queueSettings...).joinQueue("second").expect("[5-5/2][9-9/2]")
+		// The last record of a share partition is enough to load it.
+		n.alterTopic(metadata.ShareStateTopic, compactAll...)
+		states, _ := n.Log(metadata.ShareStateTopic, 0)
+		n.waitForRemoval(metadata.ShareStateTopic, states.LogEnd()-1)
+		n.Stop()
+		n.Start()
+		n.joinQueue("second").expect("[5-5/2][9-9/2]")
+	})
 }
 
 func TestQueueAfterReassignment(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, []int32{1, 2, 3},
-		append([]string{"share.coordinator.state.topic.replication.factor=1"}, queueSettings...)...)
-	c.create("jobs", 1)
-	c.nodes[1].produceJobs(2*time.Hour, "a", "b", "c")
-	var start kadm.Offsets
-	start.AddOffset("jobs", 0, 0, -1)
-	adm := kadm.NewClient(c.nodes[1].client())
-	testenv.Eventually(t, "the group's creation", func() bool {
-		altered, err := adm.AlterShareGroupOffsets(t.Context(), "g", start)
-		return err == nil && altered.Error() == nil
-	})
-	move := func(leader, coordinator int32) *shareMember {
-		for topic, id := range map[string]int32{"jobs": leader, metadata.ShareStateTopic: coordinator} {
-			c.lead(t, topic, 0, []int32{id})
-			for _, n := range c.nodes {
-				testenv.Eventually(t, "the end of the reassignment", func() bool {
-					return slices.Equal(n.b.Image().Topics[topic].Partitions[0].Replicas, []int32{id})
-				})
-			}
-		}
-		return c.nodes[leader].joinQueue(fmt.Sprint("member", leader, coordinator))
-	}
-	for _, n := range c.nodes {
-		testenv.Eventually(t, "the state topic", func() bool {
-			return n.b.Image().Topics[metadata.ShareStateTopic] != nil
+	brokertest.Run(t, func(t *testing.T) {
+		c := startCluster(t, []int32{1, 2, 3},
+			append([]string{"share.coordinator.state.topic.replication.factor=1"}, queueSettings...)...)
+		c.create("jobs", 1)
+		c.nodes[1].produceJobs(2*time.Hour, "a", "b", "c")
+		var start kadm.Offsets
+		start.AddOffset("jobs", 0, 0, -1)
+		adm := kadm.NewClient(c.nodes[1].client())
+		testenv.Eventually(t, "the group's creation", func() bool {
+			altered, err := adm.AlterShareGroupOffsets(t.Context(), "g", start)
+			return err == nil && altered.Error() == nil
 		})
-	}
-	first := move(1, 1)
-	first.expect("[0-2/1]")
-	first.mustAcknowledge(0, 1, share.Release, share.Accept)
-	second := move(2, 2)
-	second.expect("[0-0/2][2-2/1]")
-	second.mustAcknowledge(2, 2, share.Accept)
-	// Node 1 still has the share partition of its earlier leadership in memory.
-	move(1, 2).expect("[0-0/2]")
+		move := func(leader, coordinator int32) *shareMember {
+			for topic, id := range map[string]int32{"jobs": leader, metadata.ShareStateTopic: coordinator} {
+				c.lead(t, topic, 0, []int32{id})
+				for _, n := range c.nodes {
+					testenv.Eventually(t, "the end of the reassignment", func() bool {
+						return slices.Equal(n.Image().Topics[topic].Partitions[0].Replicas, []int32{id})
+					})
+				}
+			}
+			return c.nodes[leader].joinQueue(fmt.Sprint("member", leader, coordinator))
+		}
+		for _, n := range c.nodes {
+			testenv.Eventually(t, "the state topic", func() bool {
+				return n.Image().Topics[metadata.ShareStateTopic] != nil
+			})
+		}
+		first := move(1, 1)
+		first.expect("[0-2/1]")
+		first.mustAcknowledge(0, 1, share.Release, share.Accept)
+		second := move(2, 2)
+		second.expect("[0-0/2][2-2/1]")
+		second.mustAcknowledge(2, 2, share.Accept)
+		// Node 1 still has the share partition of its earlier leadership in memory.
+		move(1, 2).expect("[0-0/2]")
+	})
 }
 
 // A queue can be drained while the disk is too full for new records.
 func TestQueueOnFullDisk(t *testing.T) {
 	t.Parallel()
-	const size = 1 << 30
-	fs := vfstest.NewMem(1)
-	fs.SetLimit(size)
-	n, m := startQueue(t, fs)
-	n.create("other", 1)
-	free, _ := fs.Free("/")
-	fs.SetLimit(size - free + 16<<20)
-	p := n.dial()
-	testenv.Eventually(t, "the rejection of new records", func() bool {
-		response := roundTrip[*kmsg.ProduceResponse](p, &kmsg.ProduceRequest{
-			Version: 9, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
-				Topic:      "other",
-				Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(strings.Repeat("x", 100_000))}},
-			}},
+	brokertest.Run(t, func(t *testing.T) {
+		const size = 1 << 30
+		n, m := startQueue(t)
+		n.Disk.SetLimit(size)
+		n.create("other", 1)
+		free, _ := n.Disk.Free("/")
+		n.Disk.SetLimit(size - free + 16<<20)
+		p := n.dial()
+		testenv.Eventually(t, "the rejection of new records", func() bool {
+			response := roundTrip[*kmsg.ProduceResponse](p, &kmsg.ProduceRequest{
+				Version: 9, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
+					Topic:      "other",
+					Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(strings.Repeat("x", 100_000))}},
+				}},
+			})
+			return response.Topics[0].Partitions[0].ErrorCode == kerr.KafkaStorageError.Code
 		})
-		return response.Topics[0].Partitions[0].ErrorCode == kerr.KafkaStorageError.Code
+		m.expect("[1-2/2][4-4/2]")
+		m.mustAcknowledge(1, 2, share.Accept)
 	})
-	m.expect("[1-2/2][4-4/2]")
-	m.mustAcknowledge(1, 2, share.Accept)
 }
 
 // The power fails right after a confirmation.
 func TestQueueAfterPowerLoss(t *testing.T) {
 	t.Parallel()
-	n, _ := startQueue(t, vfstest.NewMem(1))
-	crashed := n.fs.CrashClone(rand.New(rand.NewPCG(1, 1)))
-	startOn(t, crashed, Options{}, queueSettings...).joinQueue("second").expect("[1-2/2][4-4/2]")
+	brokertest.Run(t, func(t *testing.T) {
+		n, _ := startQueue(t)
+		n.PowerOff()
+		n.Start()
+		n.joinQueue("second").expect("[1-2/2][4-4/2]")
+	})
 }
 
 func TestQueueMemoryIsBounded(t *testing.T) {
 	t.Parallel()
-	n, m := startQueue(t, vfstest.NewMem(1), "group.share.partition.max.record.locks=100",
-		"group.share.max.share.sessions=1", "group.share.max.size=1")
-	if code := n.joinQueue("second").fetch(1, nil).ErrorCode; code != kerr.ShareSessionLimitReached.Code {
-		t.Errorf("a second session: %v", kerr.ErrorForCode(code))
-	}
+	brokertest.Run(t, func(t *testing.T) {
+		n, m := startQueue(t, "group.share.partition.max.record.locks=100",
+			"group.share.max.share.sessions=1", "group.share.max.size=1")
+		if code := n.joinQueue("second").fetch(1, nil).ErrorCode; code != kerr.ShareSessionLimitReached.Code {
+			t.Errorf("a second session: %v", kerr.ErrorForCode(code))
+		}
 
-	// While offset 1 is unfinished, the group gets no record after the first 100 from there.
-	m.expect("[1-2/2][4-4/2]")
-	n.dial().produce("jobs", 0, slices.Repeat([]string{"job"}, 96)...)
-	m.expect("[5-100/1]")
-	m.mustAcknowledge(4, 100, share.Accept)
-	n.dial().produce("jobs", 0, slices.Repeat([]string{"job"}, 2200)...)
-	if spans, code := acquiredOf(m.fetch(100, nil)); len(spans) > 0 || code != 0 {
-		t.Fatalf("with all locks taken, the member acquired %v, code %d", spans, code)
-	}
-	m.mustAcknowledge(1, 2, share.Accept)
+		// While offset 1 is unfinished, the group gets no record after the first 100 from there.
+		m.expect("[1-2/2][4-4/2]")
+		n.dial().produce("jobs", 0, slices.Repeat([]string{"job"}, 96)...)
+		m.expect("[5-100/1]")
+		m.mustAcknowledge(4, 100, share.Accept)
+		n.dial().produce("jobs", 0, slices.Repeat([]string{"job"}, 2200)...)
+		if spans, code := acquiredOf(m.fetch(100, nil)); len(spans) > 0 || code != 0 {
+			t.Fatalf("with all locks taken, the member acquired %v, code %d", spans, code)
+		}
+		m.mustAcknowledge(1, 2, share.Accept)
 
-	// A batch is acquired whole. Of 1100 discarded ranges, the node lists the last 1000.
-	m.expect("[101-2300/1]")
-	m.mustAcknowledge(101, 2300, slices.Repeat([]int8{share.Accept, share.Reject}, 1100)...)
-	list, err := n.b.Shares().ListRecords(t.Context(), operation.ShareSelection{Group: "g"}, false)
-	if err != nil || len(list.Discarded) != 1000 || list.Discarded[999].First != 2300 {
-		t.Errorf("%d discarded ranges are listed: %v", len(list.Discarded), err)
-	}
+		// A batch is acquired whole. Of 1100 discarded ranges, the node lists the last 1000.
+		m.expect("[101-2300/1]")
+		m.mustAcknowledge(101, 2300, slices.Repeat([]int8{share.Accept, share.Reject}, 1100)...)
+		list, err := n.Shares().ListRecords(t.Context(), operation.ShareSelection{Group: "g"}, false)
+		if err != nil || len(list.Discarded) != 1000 || list.Discarded[999].First != 2300 {
+			t.Errorf("%d discarded ranges are listed: %v", len(list.Discarded), err)
+		}
+	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"chronik.dev/chronik/broker/brokertest"
 	authority "chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/security/sasl"
@@ -73,26 +74,28 @@ func clientTLSConfig(t testing.TB, node, ca string) *tls.Config {
 // is rejected.
 func TestDoors(t *testing.T) {
 	t.Parallel()
-	cert, ca := writeCertificate(t)
-	users := `plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_a="secret";`
-	trusted, nobody := clientTLSConfig(t, cert, ca), &tls.Config{InsecureSkipVerify: true}
-	scramOf := func(password string) kgosasl.Mechanism {
-		return scram.Auth{User: "a", Pass: password}.AsSha512Mechanism()
-	}
-	for name, c := range map[string]struct {
-		settings     []string
-		right, wrong []kgo.Opt
-	}{
-		"SSL": {[]string{"ssl.client.auth=required", "ssl.truststore.location=" + ca},
-			[]kgo.Opt{kgo.DialTLSConfig(trusted)}, []kgo.Opt{kgo.DialTLSConfig(nobody)}},
-		"SASL_PLAINTEXT": {[]string{"sasl.enabled.mechanisms=PLAIN", users},
-			[]kgo.Opt{kgo.SASL(plain.Auth{User: "a", Pass: "secret"}.AsMechanism())},
-			[]kgo.Opt{kgo.SASL(plain.Auth{User: "a", Pass: "wrong"}.AsMechanism())}},
-		"SASL_SSL": {nil,
-			[]kgo.Opt{kgo.DialTLSConfig(trusted), kgo.SASL(scramOf("secret"))},
-			[]kgo.Opt{kgo.DialTLSConfig(trusted), kgo.SASL(scramOf("wrong"))}},
-	} {
-		t.Run(name, func(t *testing.T) {
+	brokertest.Run(t, func(t *testing.T) {
+		users := `plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required ` +
+			`user_a="secret";`
+		cert, ca := writeCertificate(t)
+		trusted, nobody := clientTLSConfig(t, cert, ca), &tls.Config{InsecureSkipVerify: true}
+		scramOf := func(password string) kgosasl.Mechanism {
+			return scram.Auth{User: "a", Pass: password}.AsSha512Mechanism()
+		}
+		for name, c := range map[string]struct {
+			settings     []string
+			right, wrong []kgo.Opt
+		}{
+			"SSL": {[]string{"ssl.client.auth=required", "ssl.truststore.location=" + ca},
+				[]kgo.Opt{dialTLS(trusted)}, []kgo.Opt{dialTLS(nobody)}},
+			"SASL_PLAINTEXT": {[]string{"sasl.enabled.mechanisms=PLAIN", users},
+				[]kgo.Opt{kgo.SASL(plain.Auth{User: "a", Pass: "secret"}.AsMechanism())},
+				[]kgo.Opt{kgo.SASL(plain.Auth{User: "a", Pass: "wrong"}.AsMechanism())}},
+			"SASL_SSL": {nil,
+				[]kgo.Opt{dialTLS(trusted), kgo.SASL(scramOf("secret"))},
+				[]kgo.Opt{dialTLS(trusted), kgo.SASL(scramOf("wrong"))}},
+		} {
+			t.Log(name)
 			n := startNode(t, Options{},
 				append([]string{
 					"listeners=" + name + "://127.0.0.1:0", "ssl.keystore.location=" + cert,
@@ -102,22 +105,15 @@ func TestDoors(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := n.b.ChangeCredentials(t.Context(), map[metadata.CredentialKey]*metadata.Credential{
+			if err := n.ChangeCredentials(t.Context(), map[metadata.CredentialKey]*metadata.Credential{
 				{User: "a", Mechanism: metadata.ScramSHA512}: credential,
 			}, nil); err != nil {
 				t.Fatal(err)
 			}
 			n.create("t", 1)
 			client := func(opts ...kgo.Opt) *kgo.Client {
-				cl, err := kgo.NewClient(append([]kgo.Opt{
-					kgo.SeedBrokers(n.addr), kgo.DefaultProduceTopic("t"), kgo.ConsumeTopics("t"),
-					kgo.RetryTimeout(time.Second),
-				}, opts...)...)
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(cl.Close)
-				return cl
+				return n.client(append(opts, kgo.DefaultProduceTopic("t"), kgo.ConsumeTopics("t"),
+					kgo.RetryTimeout(time.Second))...)
 			}
 			right := client(c.right...)
 			large := bytes.Repeat([]byte("x"), 300_000) // several TLS records
@@ -136,10 +132,11 @@ func TestDoors(t *testing.T) {
 				}
 				cancel()
 			}
-		})
-	}
+		}
+	})
 }
 
+// saslNode starts a node with the users a and b, whose password is p.
 func saslNode(t *testing.T, settings ...string) *testNode {
 	return startNode(t, Options{}, append([]string{
 		"listeners=SASL_PLAINTEXT://127.0.0.1:0", "sasl.enabled.mechanisms=PLAIN",
@@ -164,127 +161,134 @@ func (p *peer) saslAuthenticate(text string) *kmsg.SASLAuthenticateResponse {
 // TestLogin covers SASL exchanges that are in order, out of order, rejected and repeated.
 func TestLogin(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t, "connections.max.reauth.ms=600000")
-	p := n.dial()
-	if r := p.saslHandshake(1, "PLAIN"); r.ErrorCode != 0 || len(r.SupportedMechanisms) != 1 {
-		t.Fatalf("%+v", r)
-	}
-	if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis < 590_000 ||
-		r.SessionLifetimeMillis > 600_000 {
-		t.Fatalf("%+v", r)
-	}
-	if r := p.saslAuthenticate("again"); r.ErrorCode != kerr.IllegalSaslState.Code {
-		t.Errorf("a token without a handshake: %+v", r)
-	}
-	p.saslHandshake(1, "PLAIN")
-	if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 {
-		t.Errorf("re-authentication: %+v", r)
-	}
-	p.saslHandshake(1, "PLAIN")
-	if r := p.saslAuthenticate("\x00b\x00p"); r.ErrorCode != kerr.SaslAuthenticationFailed.Code ||
-		!strings.Contains(*r.ErrorMessage, "Cannot change principals") {
-		t.Errorf("another user on the same connection: %+v", r)
-	}
-	p.expectClosed()
-
-	for name, do := range map[string]func(p *peer){
-		"a wrong password":     func(p *peer) { p.saslHandshake(1, "PLAIN"); p.saslAuthenticate("\x00a\x00x") },
-		"an unknown mechanism": func(p *peer) { p.saslHandshake(1, "GSSAPI") },
-		"a request before":     func(p *peer) { p.send(metadataRequest(12, false, "t")) },
-		"a request in between": func(p *peer) {
-			p.saslHandshake(1, "PLAIN")
-			if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false, "t")); len(r.Topics) != 1 ||
-				r.Topics[0].ErrorCode != kerr.IllegalSaslState.Code || len(r.Brokers) != 0 {
-				t.Errorf("%+v", r)
-			}
-		},
-		"a large one in between": func(p *peer) {
-			p.saslHandshake(1, "PLAIN")
-			p.send(metadataRequest(12, false, make([]string, 2000)...))
-		},
-		"a token without hello": func(p *peer) { p.send(withVersion(kmsg.NewPtrSASLAuthenticateRequest(), 2)) },
-		"a large frame":         func(p *peer) { p.write(binary.BigEndian.AppendUint32(nil, 1<<20)) },
-	} {
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t, "connections.max.reauth.ms=600000")
 		p := n.dial()
-		do(p)
-		t.Log(name)
+		if r := p.saslHandshake(1, "PLAIN"); r.ErrorCode != 0 || len(r.SupportedMechanisms) != 1 {
+			t.Fatalf("%+v", r)
+		}
+		if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis < 590_000 ||
+			r.SessionLifetimeMillis > 600_000 {
+			t.Fatalf("%+v", r)
+		}
+		if r := p.saslAuthenticate("again"); r.ErrorCode != kerr.IllegalSaslState.Code {
+			t.Errorf("a token without a handshake: %+v", r)
+		}
+		p.saslHandshake(1, "PLAIN")
+		if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 {
+			t.Errorf("re-authentication: %+v", r)
+		}
+		p.saslHandshake(1, "PLAIN")
+		if r := p.saslAuthenticate("\x00b\x00p"); r.ErrorCode != kerr.SaslAuthenticationFailed.Code ||
+			!strings.Contains(*r.ErrorMessage, "Cannot change principals") {
+			t.Errorf("another user on the same connection: %+v", r)
+		}
 		p.expectClosed()
-	}
-	// An interrupted exchange also counts as a failure.
-	if got := n.s.Stats().FailedAuthentications; got != 5 {
-		t.Errorf("%d authentications failed", got)
-	}
+
+		for name, do := range map[string]func(p *peer){
+			"a wrong password":     func(p *peer) { p.saslHandshake(1, "PLAIN"); p.saslAuthenticate("\x00a\x00x") },
+			"an unknown mechanism": func(p *peer) { p.saslHandshake(1, "GSSAPI") },
+			"a request before":     func(p *peer) { p.send(metadataRequest(12, false, "t")) },
+			"a request in between": func(p *peer) {
+				p.saslHandshake(1, "PLAIN")
+				if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false, "t")); len(r.Topics) != 1 ||
+					r.Topics[0].ErrorCode != kerr.IllegalSaslState.Code || len(r.Brokers) != 0 {
+					t.Errorf("%+v", r)
+				}
+			},
+			"a large one in between": func(p *peer) {
+				p.saslHandshake(1, "PLAIN")
+				p.send(metadataRequest(12, false, make([]string, 2000)...))
+			},
+			"a token without hello": func(p *peer) { p.send(withVersion(kmsg.NewPtrSASLAuthenticateRequest(), 2)) },
+			"a large frame":         func(p *peer) { p.write(binary.BigEndian.AppendUint32(nil, 1<<20)) },
+		} {
+			p := n.dial()
+			do(p)
+			t.Log(name)
+			p.expectClosed()
+		}
+		// An interrupted exchange also counts as a failure.
+		if got := n.s.Stats().FailedAuthentications; got != 5 {
+			t.Errorf("%d authentications failed", got)
+		}
+	})
 }
 
 // TestBareTokens authenticates as clients older than Kafka 1.0 do, with a token that has no request header.
 func TestBareTokens(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t)
-	p := n.dial()
-	p.saslHandshake(0, "PLAIN")
-	p.write(setFrameSize(append(make([]byte, 4), "\x00a\x00p"...)))
-	answer := make([]byte, 4)
-	if _, err := io.ReadFull(p.nc, answer); err != nil || binary.BigEndian.Uint32(answer) != 0 {
-		t.Fatalf("% x, %v", answer, err)
-	}
-	if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false)); len(r.Brokers) != 1 {
-		t.Errorf("%+v", r)
-	}
-	p = n.dial()
-	p.saslHandshake(0, "PLAIN")
-	p.write(setFrameSize(append(make([]byte, 4), "\x00a\x00x"...)))
-	p.expectClosed()
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t)
+		p := n.dial()
+		p.saslHandshake(0, "PLAIN")
+		p.write(setFrameSize(append(make([]byte, 4), "\x00a\x00p"...)))
+		answer := make([]byte, 4)
+		if _, err := io.ReadFull(p.nc, answer); err != nil || binary.BigEndian.Uint32(answer) != 0 {
+			t.Fatalf("% x, %v", answer, err)
+		}
+		if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false)); len(r.Brokers) != 1 {
+			t.Errorf("%+v", r)
+		}
+		p = n.dial()
+		p.saslHandshake(0, "PLAIN")
+		p.write(setFrameSize(append(make([]byte, 4), "\x00a\x00x"...)))
+		p.expectClosed()
+	})
 }
 
 // TestSessionEnds: a client whose session has expired is disconnected at its next request.
 func TestSessionEnds(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t, "connections.max.reauth.ms=1")
-	p := n.dial()
-	p.saslHandshake(1, "PLAIN")
-	if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis > 1 {
-		t.Fatalf("%+v", r)
-	}
-	for until := time.Now().Add(2 * time.Millisecond); time.Now().Before(until); {
-	}
-	p.send(metadataRequest(12, false))
-	p.expectClosed()
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t, "connections.max.reauth.ms=1")
+		p := n.dial()
+		p.saslHandshake(1, "PLAIN")
+		if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis > 1 {
+			t.Fatalf("%+v", r)
+		}
+		time.Sleep(2 * time.Millisecond)
+		p.send(metadataRequest(12, false))
+		p.expectClosed()
+	})
 }
 
 // TestStrangers: many unauthenticated connections that send little or nothing do not block other clients, and start no
 // writer.
 func TestStrangers(t *testing.T) {
 	t.Parallel()
-	cert, _ := writeCertificate(t)
-	for _, listener := range []string{"SASL_PLAINTEXT", "SASL_SSL"} {
-		n := startNode(t, Options{}, "listeners="+listener+"://127.0.0.1:0", "ssl.keystore.location="+cert)
-		var all []*peer
-		for i := range 300 {
+	brokertest.Run(t, func(t *testing.T) {
+		cert, _ := writeCertificate(t)
+		for _, listener := range []string{"SASL_PLAINTEXT", "SASL_SSL"} {
+			n := startNode(t, Options{}, "listeners="+listener+"://127.0.0.1:0", "ssl.keystore.location="+cert)
+			var all []*peer
+			for i := range 300 {
+				p := n.dial()
+				if i%2 == 0 {
+					p.write([]byte{0, 0})
+				}
+				all = append(all, p)
+			}
 			p := n.dial()
-			if i%2 == 0 {
-				p.write([]byte{0, 0})
+			if listener == "SASL_SSL" {
+				p.nc = tls.Client(p.nc, &tls.Config{InsecureSkipVerify: true})
 			}
-			all = append(all, p)
-		}
-		p := n.dial()
-		if listener == "SASL_SSL" {
-			p.nc = tls.Client(p.nc, &tls.Config{InsecureSkipVerify: true})
-		}
-		if r := roundTrip[*kmsg.ApiVersionsResponse](p,
-			sampleRequest(keyAPIVersions, 4, [16]byte{})); r.ErrorCode != 0 {
-			t.Errorf("%+v", r)
-		}
-		n.s.mu.Lock()
-		for c := range n.s.conns {
-			if len(c.ctx.Done()) == 0 && c.writerDone != nil && c.isUnauthenticated() && c.clientID.Load() == nil {
-				t.Error("an unauthenticated connection without a request has a writer")
+			if r := roundTrip[*kmsg.ApiVersionsResponse](p,
+				sampleRequest(keyAPIVersions, 4, [16]byte{})); r.ErrorCode != 0 {
+				t.Errorf("%+v", r)
+			}
+			n.s.mu.Lock()
+			for c := range n.s.conns {
+				if len(c.ctx.Done()) == 0 && c.writerDone != nil && c.isUnauthenticated() && c.clientID.Load() == nil {
+					t.Error("an unauthenticated connection without a request has a writer")
+				}
+			}
+			n.s.mu.Unlock()
+			for _, p := range all {
+				_ = p.nc.Close()
 			}
 		}
-		n.s.mu.Unlock()
-		for _, p := range all {
-			_ = p.nc.Close()
-		}
-	}
+	})
 }
 
 func TestPunishment(t *testing.T) {
@@ -310,55 +314,61 @@ func TestPunishment(t *testing.T) {
 // TestGuessing: a successful authentication does not reset the delay for failed ones.
 func TestGuessing(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t)
-	for i := range 3 {
-		for _, password := range []string{"wrong", "p"} {
-			p := n.dial()
-			p.saslHandshake(1, "PLAIN")
-			if r := p.saslAuthenticate("\x00a\x00" + password); (r.ErrorCode == 0) != (password == "p") {
-				t.Fatalf("%s: %s", password, kerrName(r.ErrorCode))
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t)
+		for i := range 3 {
+			for _, password := range []string{"wrong", "p"} {
+				p := n.dial()
+				p.saslHandshake(1, "PLAIN")
+				if r := p.saslAuthenticate("\x00a\x00" + password); (r.ErrorCode == 0) != (password == "p") {
+					t.Fatalf("%s: %s", password, kerrName(r.ErrorCode))
+				}
+			}
+			if got, want := n.s.authFailures.recordFailure(n.dial().host(), 1,
+				time.Now()), time.Duration(1<<(2*i+1)); got != want {
+				t.Errorf("failure %d would wait %d times as long as the first, not %d", 2*i+2, got, want)
 			}
 		}
-		if got, want := n.s.authFailures.recordFailure("127.0.0.1", 1,
-			time.Now()), time.Duration(1<<(2*i+1)); got != want {
-			t.Errorf("failure %d would wait %d times as long as the first, not %d", 2*i+2, got, want)
-		}
-	}
+	})
 }
 
 // TestAnnounced: an unauthenticated client that announces a large request holds memory only in proportion to what it
 // has sent.
 func TestAnnounced(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t)
-	for range 20 {
-		n.dial().write(append(binary.BigEndian.AppendUint32(nil, 500_000), setFrameSize(make([]byte, 3000))...))
-	}
-	testenv.Eventually(t, "all frames to be read", func() bool { return n.s.Stats().RequestMemory >= 20*3000 })
-	if held := n.s.Stats().RequestMemory; held > 20*8<<10 {
-		t.Errorf("20 unauthenticated clients hold %d bytes", held)
-	}
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t)
+		for range 20 {
+			n.dial().write(append(binary.BigEndian.AppendUint32(nil, 500_000), setFrameSize(make([]byte, 3000))...))
+		}
+		testenv.Eventually(t, "all frames to be read", func() bool { return n.s.Stats().RequestMemory >= 20*3000 })
+		if held := n.s.Stats().RequestMemory; held > 20*8<<10 {
+			t.Errorf("20 unauthenticated clients hold %d bytes", held)
+		}
+	})
 }
 
 // TestUnread: an unauthenticated client that sends requests without reading the responses is no longer read from.
 func TestUnread(t *testing.T) {
 	t.Parallel()
-	n := saslNode(t)
-	near, far := net.Pipe()
-	defer near.Close()
-	d, err := n.s.securityFor("SASL_PLAINTEXT")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := newConn(n.s, far, d, "127.0.0.1")
-	defer c.close()
-	go func() {
-		for c.enqueue(&call{conn: c, api: n.s.apis[keyAPIVersions]}) == nil {
+	brokertest.Run(t, func(t *testing.T) {
+		n := saslNode(t)
+		near, far := net.Pipe()
+		defer near.Close()
+		d, err := n.s.securityFor("SASL_PLAINTEXT")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}()
-	testenv.Eventually(t, "the reader to block", func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.readerWaiting && len(c.queue) == maxUnauthenticatedInFlight
+		c := newConn(n.s, far, d, "127.0.0.1")
+		defer c.close()
+		go func() {
+			for c.enqueue(&call{conn: c, api: n.s.apis[keyAPIVersions]}) == nil {
+			}
+		}()
+		testenv.Eventually(t, "the reader to block", func() bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.readerWaiting && len(c.queue) == maxUnauthenticatedInFlight
+		})
 	})
 }

@@ -3,7 +3,6 @@ package kafka
 import (
 	"bytes"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -21,14 +20,17 @@ const sentFile = "data/topics/t-0/00000000000000000000.log"
 // stalledFetch starts a node on the real disk. It returns while the node is sending a file larger than the socket
 // buffers to a peer that is not reading yet. want is the records that the response to req must contain.
 func stalledFetch(t *testing.T) (n *testNode, p *peer, req *kmsg.FetchRequest, want []byte) {
+	needKernel(t)
 	t.Chdir(t.TempDir())
-	n = startWithListener(t, vfs.OS, func(l net.Listener) net.Listener { return l }, Options{})
+	n = newNode(t, Options{})
+	n.Options.FS = vfs.OS
+	n.Start()
 	id := n.create("t", 1)
 	p = n.dial()
 	for i := range 48 {
 		p.produce("t", 0, strings.Repeat(string(rune('0'+i)), 500_000))
 	}
-	l, err := n.b.Log("t", 0)
+	l, err := n.Log("t", 0)
 	if err == nil {
 		err = l.Flush()
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/storage/batch"
@@ -28,16 +29,22 @@ type txnClient struct {
 func onNodeAndCluster(t *testing.T, test func(*testing.T, *txnClient), pairs ...string) {
 	pairs = append(pairs, "transaction.state.log.num.partitions=1")
 	t.Run("node", func(t *testing.T) {
-		n := startNode(t, Options{}, pairs...)
-		n.create("t", 1)
-		test(t, newTxnClient(t, n, n))
+		t.Parallel()
+		brokertest.Run(t, func(t *testing.T) {
+			n := startNode(t, Options{}, pairs...)
+			n.create("t", 1)
+			test(t, newTxnClient(t, n, n))
+		})
 	})
 	t.Run("cluster", func(t *testing.T) {
-		c := startCluster(t, []int32{1, 2, 3}, append(pairs, "min.insync.replicas=1",
-			"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1")...)
-		coordinator := findTxnCoordinator(t, c.any())
-		leader := c.create("t", coordinator%3+1, coordinator)
-		test(t, newTxnClient(t, c.nodes[leader], c.nodes[coordinator]))
+		t.Parallel()
+		brokertest.Run(t, func(t *testing.T) {
+			c := startCluster(t, []int32{1, 2, 3}, append(pairs, "min.insync.replicas=1",
+				"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1")...)
+			coordinator := findTxnCoordinator(t, c.any())
+			leader := c.create("t", coordinator%3+1, coordinator)
+			test(t, newTxnClient(t, c.nodes[leader], c.nodes[coordinator]))
+		})
 	})
 }
 
@@ -67,7 +74,7 @@ func newTxnClient(t *testing.T, leader, coordinator *testNode) *txnClient {
 
 func (c *txnClient) log() serving.LeaderLog {
 	c.t.Helper()
-	l, err := c.node.b.Replica("t", 0)
+	l, err := c.node.Replica("t", 0)
 	if err != nil {
 		c.t.Fatal(err)
 	}
