@@ -88,6 +88,28 @@ func TestHiddenTopics(t *testing.T) {
 	})
 }
 
+// TestHiddenConfiguration: CreateTopics returns the configuration of the new topic only with DescribeConfigs.
+func TestHiddenConfiguration(t *testing.T) {
+	t.Parallel()
+	brokertest.Run(t, func(t *testing.T) {
+		n, x, _, _ := guardedNode(t)
+		grants := []acl.Binding{
+			newBinding(acl.Allow, right{acl.Create, acl.Topic}, "*"),
+			newBinding(acl.Allow, right{acl.DescribeConfigs, acl.Topic}, "open"),
+		}
+		if err := n.ChangeACLs(t.Context(), grants, nil); err != nil {
+			t.Fatal(err)
+		}
+		p := x.connectAs("nobody")
+		for name, want := range map[string]int16{"open": 0, "closed": kerr.TopicAuthorizationFailed.Code} {
+			r := roundTrip[*kmsg.CreateTopicsResponse](p, createOne(name, 1, 1)).Topics[0]
+			if r.ErrorCode != 0 || r.ConfigErrorCode != want || (len(r.Configs) > 0) != (want == 0) {
+				t.Errorf("%s: %+v", name, r)
+			}
+		}
+	})
+}
+
 // TestUnheardRights: a client that may only describe topics cannot write to or delete one through a node whose metadata
 // does not have the topic yet.
 func TestUnheardRights(t *testing.T) {
