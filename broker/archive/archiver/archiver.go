@@ -264,7 +264,7 @@ func (a *Archiver) CatchUp(ctx context.Context, upTo time.Time) (currentAt time.
 	if at := a.health.current(); !at.IsZero() {
 		currentAt = now.Add(-time.Since(at))
 	}
-	if currentAt.Before(upTo) {
+	if !currentAt.After(upTo) {
 		if err = a.Flush(ctx); err == nil {
 			currentAt = now
 		}

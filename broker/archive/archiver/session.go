@@ -186,11 +186,12 @@ func (s *session) uploadError() error {
 // flush archives a point that is taken after the call. It then writes one more manifest, because a reader cannot tell
 // the newest manifest from one that never became the head.
 func (s *session) flush(ctx context.Context, deadline time.Time) error {
-	for began := time.Now(); s.pointAt.Before(began); {
+	// A point with the same reading of a coarse clock may have been taken before the call.
+	for began := time.Now(); !s.pointAt.After(began); {
 		if err := s.round(ctx); err != nil {
 			return err
 		}
-		if s.pointAt.Before(began) && (time.Now().After(deadline) || !tick.Sleep(ctx, s.Timing.Point/10)) {
+		if !s.pointAt.After(began) && (time.Now().After(deadline) || !tick.Sleep(ctx, s.Timing.Point/10)) {
 			return cmp.Or(s.uploadError(), errors.New("not all partitions were uploaded in time"))
 		}
 	}
