@@ -1,9 +1,11 @@
-package broker
+package broker_test
 
 import (
 	"fmt"
 	"slices"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -12,13 +14,14 @@ import (
 
 // TestManyTopicsInOneRequest creates and deletes more topics than fit into one batch of proposals, through a node that
 // forwards them to the active controller.
-func TestManyTopicsInOneRequest(t *testing.T) {
-	t.Parallel()
+func TestManyTopicsInOneRequest(t *testing.T) { simulate(t, testManyTopicsInOneRequest) }
+
+func testManyTopicsInOneRequest(t *testing.T) {
 	const count = 2*metadata.DedupWindow + 2
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	follower, _ := m.follower()
-	n := m.nodes[follower]
+	n := m.Nodes[follower]
 	var specs []TopicSpec
 	for i := range count {
 		specs = append(specs, TopicSpec{Name: fmt.Sprint("topic.", i), Partitions: 1, ReplicationFactor: 1})
@@ -48,7 +51,7 @@ func TestManyTopicsInOneRequest(t *testing.T) {
 			t.Errorf("delete %s: %v", specs[i].Name, err)
 		}
 	}
-	m.await("every node has reported its drops", func() bool {
+	m.Await("every node has reported its drops", func() bool {
 		return len(n.Image().Topics)+len(n.Image().Deleted) == 0
 	})
 }

@@ -1,12 +1,14 @@
-package broker
+package broker_test
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
@@ -20,63 +22,63 @@ import (
 
 // newArchivingCluster starts the nodes 1, 2 and 3.
 func newArchivingCluster(t *testing.T, s store.Store, timing archiver.Timing) *testCluster {
-	skipLongScenario(t)
 	m := reserveCluster(t, 1, 2, 3)
-	m.archive = ArchiveOptions{s, timing}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1), 2: vfstest.NewMem(2), 3: vfstest.NewMem(3)})
-	m.awaitThreeVoters()
+	m.setArchive(s, timing)
+	m.Start(1, 2, 3)
+	m.AwaitVoters(3)
 	return m
 }
 
-func (m *testCluster) brokers() (all []*Broker) {
-	for _, id := range slices.Sorted(maps.Keys(m.nodes)) {
-		all = append(all, m.nodes[id].Broker)
+// setArchive gives every node an archive at its next startup.
+func (m *testCluster) setArchive(s store.Store, timing archiver.Timing) {
+	for _, n := range m.Nodes {
+		n.Options.Archive = ArchiveOptions{s, timing}
 	}
-	return all
 }
 
 // write appends each record at the leader of partition 0.
 func (m *testCluster) write(topic string, padding int, records ...string) {
 	m.t.Helper()
 	for _, r := range records {
-		m.await("a record acknowledged", func() bool {
-			n, l := m.leader(topic)
-			return n.tryWrite(l, padding, r) == nil
+		m.Await("a record acknowledged", func() bool {
+			n, l := m.Leader(topic)
+			return tryWrite(n, l, padding, r) == nil
 		})
 	}
 }
 
 // One client writes to three nodes in turn, each time after the previous acknowledgement. No whole point has a record
 // without its predecessor. When a node is lost the points are partial, and name only its partition.
-func TestArchivePointsAreConsistent(t *testing.T) {
-	t.Parallel()
+func TestArchivePointsAreConsistent(t *testing.T) { simulate(t, testArchivePointsAreConsistent) }
+
+func testArchivePointsAreConsistent(t *testing.T) {
 	s, timing := storetest.NewMemory(), fastArchive
 	timing.Failover = 300 * time.Millisecond
 	m := newArchivingCluster(t, s, timing)
 	var ids []ident.TopicPartition
 	for i := range int32(3) {
-		m.nodes[1].mustCreateOn(t, fmt.Sprint("t", i), [][]int32{{i + 1}}, "min.insync.replicas=1")
-		_, l := m.leader(fmt.Sprint("t", i))
+		m.Nodes[1].CreateTopicOn(fmt.Sprint("t", i), [][]int32{{i + 1}}, "min.insync.replicas=1")
+		_, l := m.Leader(fmt.Sprint("t", i))
 		ids = append(ids, node.ReplicaID(l.Log))
 	}
-	m.await("100 points", func() bool {
+	m.Await("100 points", func() bool {
 		for i := range 60 {
 			m.write(fmt.Sprint("t", i%3), 0, "k=v")
 		}
-		status, _ := m.nodes[1].ArchiveStatus()
+		status, _ := m.Nodes[1].ArchiveStatus()
 		return status.Newest.Number >= 100
 	})
-	m.nodes[1].flush(t)
-	lost := m.nodes[1].Image().Archive.WriterNode
-	disk := m.powerOff(lost)
-	survivor := m.brokers()[0]
-	m.write(fmt.Sprint("t", survivor.env.NodeID-1), 0, "k=v")
-	m.await("a partial point", func() bool {
+	flush(t, m.Nodes[1])
+	lost := m.Nodes[1].Image().Archive.WriterNode
+	disk := m.PowerOff(lost)
+	survivor := m.Running()[0]
+	m.write(fmt.Sprint("t", survivor.NodeID()-1), 0, "k=v")
+	m.Await("a partial point", func() bool {
 		status, _ := survivor.ArchiveStatus()
 		return status.Newest.Incomplete == 1 && status.Writer != lost
 	})
-	m.start(map[int32]*vfstest.Mem{lost: disk})
-	m.await("a whole point", func() bool {
+	m.StartOn(map[int32]*vfstest.Mem{lost: disk})
+	m.Await("a whole point", func() bool {
 		status, _ := survivor.ArchiveStatus()
 		return status.Newest.Incomplete == 0
 	})
@@ -85,7 +87,7 @@ func TestArchivePointsAreConsistent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, last := m.leader(fmt.Sprint("t", lost-1))
+	_, last := m.Leader(fmt.Sprint("t", lost-1))
 	total, checked := last.LogEnd(), 0
 	err = a.Points(t.Context(), func(p archive.Point, all map[ident.TopicPartition]*archivepb.Position) {
 		x, y, z := all[ids[0]].GetEnd(), all[ids[1]].GetEnd(), all[ids[2]].GetEnd()
@@ -102,32 +104,33 @@ func TestArchivePointsAreConsistent(t *testing.T) {
 }
 
 // A follower does not compact what the archive lacks, so it can still upload it when it becomes the leader.
-func TestFollowerWaitsForTheArchive(t *testing.T) {
-	t.Parallel()
+func TestFollowerWaitsForTheArchive(t *testing.T) { simulate(t, testFollowerWaitsForTheArchive) }
+
+func testFollowerWaitsForTheArchive(t *testing.T) {
 	s := storetest.NewMemory()
 	m := newArchivingCluster(t, s, fastArchive)
-	controller := m.nodes[1].Controller()
+	controller := m.Nodes[1].Controller()
 	first, second := controller%3+1, (controller+1)%3+1
-	m.nodes[1].mustCreateOn(t, "t", [][]int32{{first, second, controller}}, smallSegments, "cleanup.policy=compact",
+	m.Nodes[1].CreateTopicOn("t", [][]int32{{first, second, controller}}, smallSegments, "cleanup.policy=compact",
 		"min.cleanable.dirty.ratio=0")
 	m.write("t", fillsSegment, "k=0")
-	m.nodes[1].flush(t)
+	flush(t, m.Nodes[1])
 	s.SetFault(storeDown)
 	m.write("t", fillsSegment, "k=1", "k=2", "k=3")
-	leader, l := m.leader("t")
-	m.await("the followers' high watermarks", func() bool {
-		return !slices.ContainsFunc(m.brokers(), func(b *Broker) bool {
-			replica := b.logs.OpenLog(node.ReplicaID(l.Log))
+	leader, l := m.Leader("t")
+	m.Await("the followers' high watermarks", func() bool {
+		return !slices.ContainsFunc(m.Running(), func(b *brokertest.Node) bool {
+			replica := b.Logs().OpenLog(node.ReplicaID(l.Log))
 			return replica == nil || replica.HighWatermark() < l.LogEnd()
 		})
 	})
-	for _, b := range m.brokers() {
-		b.clean(t)
+	for _, b := range m.Running() {
+		clean(t, b)
 	}
 	end := l.LogEnd()
-	m.powerOff(leader.env.NodeID)
+	m.PowerOff(leader.NodeID())
 	s.SetFault(nil)
-	m.brokers()[0].flush(t)
+	flush(t, m.Running()[0])
 	points := readPoints(t, s, node.ReplicaID(l.Log))
 	if p := points[len(points)-1]; p.End != end || !strings.Contains(p.records, ":k=1 ") {
 		t.Errorf("the newest point has %s", p.records)
@@ -136,35 +139,36 @@ func TestFollowerWaitsForTheArchive(t *testing.T) {
 
 // After an unclean election the same offsets have other records. Each point has those of its time, and retention does
 // not take the archive's old records for the new ones.
-func TestArchiveAfterAnUncleanElection(t *testing.T) {
-	t.Parallel()
+func TestArchiveAfterAnUncleanElection(t *testing.T) { simulate(t, testArchiveAfterAnUncleanElection) }
+
+func testArchiveAfterAnUncleanElection(t *testing.T) {
 	s := storetest.NewMemory()
 	m := newArchivingCluster(t, s, fastArchive)
-	m.nodes[3].mustCreateOn(t, "t", [][]int32{{1, 2}}, smallSegments, "min.insync.replicas=1", "retention.bytes=1")
+	m.Nodes[3].CreateTopicOn("t", [][]int32{{1, 2}}, smallSegments, "min.insync.replicas=1", "retention.bytes=1")
 	m.write("t", fillsSegment, "k=shared")
-	m.await("both replicas in sync", func() bool {
-		topic := m.nodes[3].Image().Topics["t"]
-		l := m.nodes[2].logs.OpenLog(ident.TopicPartition{TopicID: topic.ID})
+	m.Await("both replicas in sync", func() bool {
+		topic := m.Nodes[3].Image().Topics["t"]
+		l := m.Nodes[2].Logs().OpenLog(ident.TopicPartition{TopicID: topic.ID})
 		return len(topic.Partitions[0].ISR) == 2 && l != nil && l.HighWatermark() == 1
 	})
-	stale := m.powerOff(2)
-	m.await("an ISR of one", func() bool { return len(m.nodes[3].Image().Topics["t"].Partitions[0].ISR) == 1 })
+	stale := m.PowerOff(2)
+	m.Await("an ISR of one", func() bool { return len(m.Nodes[3].Image().Topics["t"].Partitions[0].ISR) == 1 })
 	m.write("t", fillsSegment, "k=old", "k=old")
-	m.nodes[3].flush(t)
+	flush(t, m.Nodes[3])
 	s.SetFault(storeReadOnly)
-	m.powerOff(1)
-	m.start(map[int32]*vfstest.Mem{2: stale})
-	m.await("an unclean election", func() bool {
-		m.nodes[3].ElectLeaders(t.Context(), []ident.PartitionName{{Topic: "t"}}, true)
-		return m.nodes[3].Image().Topics["t"].Partitions[0].Leader == 2
+	m.PowerOff(1)
+	m.StartOn(map[int32]*vfstest.Mem{2: stale})
+	m.Await("an unclean election", func() bool {
+		m.Nodes[3].ElectLeaders(t.Context(), []ident.PartitionName{{Topic: "t"}}, true)
+		return m.Nodes[3].Image().Topics["t"].Partitions[0].Leader == 2
 	})
 	m.write("t", fillsSegment, "k=new", "k=new", "k=new")
-	_, l := m.leader("t")
-	m.await("node 2 to read the head", func() bool { return m.nodes[2].archiver.Limits(l.Log).Delete > 0 })
-	if m.nodes[2].clean(t); l.LogStart() != 1 {
+	_, l := m.Leader("t")
+	m.Await("node 2 to read the head", func() bool { return m.Nodes[2].Archiver().Limits(l.Log).Delete > 0 })
+	if clean(t, m.Nodes[2]); l.LogStart() != 1 {
 		t.Errorf("retention has moved the log start to %d, but the archive has only offset 0 of this log", l.LogStart())
 	}
 	s.SetFault(nil)
-	m.nodes[2].flush(t)
+	flush(t, m.Nodes[2])
 	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared 1:k=old 2:k=old", "1:k=new 2:k=new 3:k=new")
 }

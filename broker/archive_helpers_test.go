@@ -1,17 +1,17 @@
-package broker
+package broker_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
@@ -19,8 +19,6 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
@@ -45,62 +43,24 @@ func storeReadOnly(_ context.Context, op store.Operation, _ string, perform func
 	return perform()
 }
 
-// openArchiving opens a single node with an archive, and closes it when the test ends.
-func openArchiving(t *testing.T, disk vfs.FS, o ArchiveOptions) (*Broker, error) {
-	t.Helper()
-	cfg := config.New()
-	for _, pair := range []string{"chronik.journal.segment.bytes=4194304", "chronik.disk.reserve.bytes=800000000"} {
-		if err := cfg.SetPair(pair, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b, err := Open(t.Context(), Options{
-		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(slog.DiscardHandler), Version: "test", Archive: o,
-	})
-	if err == nil {
-		t.Cleanup(func() { _ = b.Close(context.Background()) })
-		b.mustRegister(t)
-	}
-	return b, err
+// newArchiving returns a single node with an archive, and does not start it.
+func newArchiving(t *testing.T, disk vfs.FS, o ArchiveOptions, settings ...string) *brokertest.Node {
+	n := newNodeOn(t, disk, append([]string{"chronik.journal.segment.bytes=4194304"}, settings...)...)
+	n.Options.Archive = o
+	return n
 }
 
-func startArchiving(t *testing.T, disk vfs.FS, s store.Store, timing archiver.Timing) *Broker {
+func startArchiving(t *testing.T, disk vfs.FS, s store.Store, timing archiver.Timing) *brokertest.Node {
 	t.Helper()
-	b, err := openArchiving(t, disk, ArchiveOptions{s, timing})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
-// mustCreateOn creates a topic from KEY=VALUE settings, with one partition for each list of replicas.
-func (b *Broker) mustCreateOn(t *testing.T, name string, replicas [][]int32, settings ...string) {
-	t.Helper()
-	spec := TopicSpec{
-		Name: name, Partitions: -1, ReplicationFactor: -1, Assignment: map[int32][]int32{},
-		Configs: map[string]*string{},
-	}
-	for i, nodes := range replicas {
-		spec.Assignment[int32(i)] = nodes
-	}
-	for _, pair := range settings {
-		key, value, _ := strings.Cut(pair, "=")
-		spec.Configs[key] = &value
-	}
-	// On a busy machine a node can miss its lease, and takes no replica until it has registered again.
-	testenv.Eventually(t, "live nodes for "+name, func() bool {
-		r := b.CreateTopics(t.Context(), []TopicSpec{spec}, false)[0]
-		if r.Err != nil && node.AsError(r.Err).Code != kerr.InvalidReplicaAssignment.Code {
-			t.Fatal(r.Err)
-		}
-		return r.Err == nil
-	})
+	n := newArchiving(t, disk, ArchiveOptions{s, timing}, "chronik.disk.reserve.bytes=800000000")
+	n.Start()
+	return n
 }
 
 // singleLog creates a topic with one partition on a single node.
-func (b *Broker) singleLog(t *testing.T, name string, settings ...string) serving.LeaderLog {
+func singleLog(t *testing.T, b *brokertest.Node, name string, settings ...string) serving.LeaderLog {
 	t.Helper()
-	b.mustCreateOn(t, name, [][]int32{{b.env.NodeID}}, settings...)
+	b.CreateTopicOn(name, [][]int32{{b.NodeID()}}, settings...)
 	l, err := b.Log(name, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +69,7 @@ func (b *Broker) singleLog(t *testing.T, name string, settings ...string) servin
 }
 
 // tryWrite appends one batch with a record for each KEY=VALUE. A KEY alone is a tombstone.
-func (b *Broker) tryWrite(l serving.LeaderLog, padding int, records ...string) error {
+func tryWrite(b *brokertest.Node, l serving.LeaderLog, padding int, records ...string) error {
 	builder := batch.NewBuilder(batch.None)
 	for _, r := range records {
 		var value []byte
@@ -135,34 +95,34 @@ const (
 )
 
 // write appends each record in a batch of its own.
-func (b *Broker) write(t *testing.T, l serving.LeaderLog, padding int, records ...string) {
+func write(t *testing.T, b *brokertest.Node, l serving.LeaderLog, padding int, records ...string) {
 	t.Helper()
 	for _, r := range records {
-		if err := b.tryWrite(l, padding, r); err != nil {
+		if err := tryWrite(b, l, padding, r); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // flush waits until the archive has everything that is committed.
-func (b *Broker) flush(t *testing.T) {
+func flush(t *testing.T, b *brokertest.Node) {
 	t.Helper()
-	testenv.Eventually(t, "a flush of the archive", func() bool { return b.archiver.Flush(t.Context()) == nil })
+	testenv.Eventually(t, "a flush of the archive", func() bool { return b.Archiver().Flush(t.Context()) == nil })
 }
 
 // clean runs retention and compaction on this node.
-func (b *Broker) clean(t *testing.T) {
+func clean(t *testing.T, b *brokertest.Node) {
 	t.Helper()
 	for range 2 {
-		if err := b.storage.Checkpoint(); err != nil {
+		if err := b.Storage().Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		for _, l := range b.logs.OpenLogs() {
+		for _, l := range b.Logs().OpenLogs() {
 			for _, d := range l.ApplyRetention(time.Now().UnixMilli(), true) {
 				testenv.Eventually(t, "the new log start", func() bool { return l.LogStart() >= d.End })
 			}
 		}
-		if failures := b.cleaner.CompactionRound(time.Now().UnixMilli(), nil); len(failures) > 0 {
+		if failures := b.Cleaner().CompactionRound(time.Now().UnixMilli(), nil); len(failures) > 0 {
 			t.Fatal(failures)
 		}
 	}
@@ -246,15 +206,15 @@ func expectPoints(t *testing.T, s store.Store, id ident.TopicPartition, want ...
 }
 
 // awaitQueuedPoint waits until the writer has taken a point after the call. It works while the store is down.
-func awaitQueuedPoint(t *testing.T, nodes ...*Broker) {
+func awaitQueuedPoint(t *testing.T, nodes ...*brokertest.Node) {
 	t.Helper()
 	called := time.Now()
 	testenv.Eventually(t, "a point", func() bool {
-		return slices.ContainsFunc(nodes, func(b *Broker) bool { return b.archiver.NewestPointTaken().After(called) })
+		return slices.ContainsFunc(nodes, func(b *brokertest.Node) bool { return b.Archiver().NewestPointTaken().After(called) })
 	})
 }
 
-func (b *Broker) awaitCondition(t *testing.T, kind condition.Kind, present bool) {
+func awaitCondition(t *testing.T, b *brokertest.Node, kind condition.Kind, present bool) {
 	t.Helper()
 	testenv.Eventually(t, string(kind), func() bool { return condition.Has(b.Conditions(), kind) == present })
 }

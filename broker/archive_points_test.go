@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/restore"
@@ -35,22 +38,23 @@ func mustOpenArchive(t *testing.T, s store.Store) *archive.Archive {
 
 // A topic is purged while the store is down, so its records never reach the archive. The points of the outage stay, and
 // are partial for that topic only.
-func TestPurgeDropsNoPoint(t *testing.T) {
-	t.Parallel()
+func TestPurgeDropsNoPoint(t *testing.T) { simulate(t, testPurgeDropsNoPoint) }
+
+func testPurgeDropsNoPoint(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	kept, purged := b.singleLog(t, "kept"), b.singleLog(t, "purged", "chronik.undelete.ms=0")
-	b.flush(t)
+	kept, purged := singleLog(t, b, "kept"), singleLog(t, b, "purged", "chronik.undelete.ms=0")
+	flush(t, b)
 	s.SetFault(storeDown)
-	b.write(t, purged, 0, "k=lost")
+	write(t, b, purged, 0, "k=lost")
 	for _, record := range []string{"k=0", "k=1"} {
-		b.write(t, kept, 0, record)
+		write(t, b, kept, 0, record)
 		awaitQueuedPoint(t, b)
 	}
-	b.mustDelete(t, "purged")
-	b.write(t, kept, 0, "k=2")
+	mustDelete(t, b, "purged")
+	write(t, b, kept, 0, "k=2")
 	s.SetFault(nil)
-	b.flush(t)
+	flush(t, b)
 	expectPoints(t, s, node.ReplicaID(kept.Log), "0:k=0", "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2")
 
 	request := restore.Request{Topics: []string{"purged"}, Now: time.Now()}
@@ -60,28 +64,29 @@ func TestPurgeDropsNoPoint(t *testing.T) {
 }
 
 // The archive gets a new base of a partition while the cluster is busy. That makes no point partial.
-func TestBaseFollowsTheWaitingPoints(t *testing.T) {
-	t.Parallel()
+func TestBaseFollowsTheWaitingPoints(t *testing.T) { simulate(t, testBaseFollowsTheWaitingPoints) }
+
+func testBaseFollowsTheWaitingPoints(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	l := b.singleLog(t, "t", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
-	b.write(t, l, fillsSegment, "k=0")
-	b.flush(t)
-	b.write(t, l, fillsSegment, "k=1", "k=2", "k=3", "k=4", "k=5")
-	b.flush(t)
-	testenv.Eventually(t, "the node to read the head", func() bool { return b.archiver.Limits(l.Log).Compact == 6 })
+	l := singleLog(t, b, "t", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+	write(t, b, l, fillsSegment, "k=0")
+	flush(t, b)
+	write(t, b, l, fillsSegment, "k=1", "k=2", "k=3", "k=4", "k=5")
+	flush(t, b)
+	testenv.Eventually(t, "the node to read the head", func() bool { return b.Archiver().Limits(l.Log).Compact == 6 })
 	// The upload of one record hangs, so the next upload finds a compacted log, and points that wait for it.
 	hangs, proceed := hangUploads(s)
-	b.write(t, l, 0, "k=6")
+	write(t, b, l, 0, "k=6")
 	<-hangs
-	b.clean(t)
+	clean(t, b)
 	for _, record := range []string{"k=7", "k=8"} {
-		b.write(t, l, 0, record)
+		write(t, b, l, 0, record)
 		awaitQueuedPoint(t, b)
 	}
 	close(proceed)
 	testenv.Eventually(t, "the base", func() bool {
-		b.flush(t)
+		flush(t, b)
 		archived, _ := mustOpenArchive(t, s).Log(node.ReplicaID(l.Log), 0)
 		return archived.Bytes < 3*fillsSegment
 	})
@@ -94,22 +99,23 @@ func TestBaseFollowsTheWaitingPoints(t *testing.T) {
 
 // Points wait for the first base of a compacted topic, as those of __consumer_offsets do after a restore. They are
 // whole, because compaction has not removed any record yet.
-func TestPointsBeforeTheFirstBase(t *testing.T) {
-	t.Parallel()
+func TestPointsBeforeTheFirstBase(t *testing.T) { simulate(t, testPointsBeforeTheFirstBase) }
+
+func testPointsBeforeTheFirstBase(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	b.flush(t)
+	flush(t, b)
 	// An upload hangs, so that the base begins only after the points.
 	hangs, proceed := hangUploads(s)
-	b.write(t, b.singleLog(t, "other"), 0, "k=0")
+	write(t, b, singleLog(t, b, "other"), 0, "k=0")
 	<-hangs
-	l := b.singleLog(t, "t", smallSegments, "cleanup.policy=compact")
+	l := singleLog(t, b, "t", smallSegments, "cleanup.policy=compact")
 	for _, record := range []string{"k=0", "k=1", "k=2"} {
-		b.write(t, l, fillsSegment, record)
+		write(t, b, l, fillsSegment, record)
 		awaitQueuedPoint(t, b)
 	}
 	close(proceed)
-	b.flush(t)
+	flush(t, b)
 	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=0", "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2")
 }
 
@@ -132,43 +138,44 @@ func hangUploads(s *storetest.Memory) (hangs, proceed chan struct{}) {
 
 // A node stops before the archive has its last record, and returns an hour later. That hour is a gap. An hour in which
 // nothing is written is none.
-func TestArchiveNamesItsGaps(t *testing.T) {
-	t.Parallel()
+func TestArchiveNamesItsGaps(t *testing.T) { simulate(t, testArchiveNamesItsGaps) }
+
+func testArchiveNamesItsGaps(t *testing.T) {
 	s, m := storetest.NewMemory(), reserveCluster(t, 1)
-	var skew atomic.Int64
-	now := func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }
-	m.archive, m.clocks = ArchiveOptions{s, fastArchive}, map[int32]func() time.Time{1: now}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1)})
+	var skew time.Duration
+	now := func() time.Time { return time.Now().Add(skew) }
+	passHour := func() {
+		skew += time.Hour
+		m.Nodes[1].SetClock(skew)
+	}
+	m.setArchive(s, fastArchive)
+	m.Start(1)
 	prepare := func(at time.Time) (*restore.Plan, error) {
 		return restore.Prepare(t.Context(), s, restore.Request{When: restore.When{Time: at}, Now: now()})
 	}
-	longGaps := func() []archive.Gap { // a busy machine adds short ones
-		return slices.DeleteFunc(mustOpenArchive(t, s).Summary().Gaps, func(g archive.Gap) bool {
-			return g.To.Sub(g.From) < 30*time.Minute
-		})
-	}
-	m.nodes[1].singleLog(t, "t")
-	m.nodes[1].flush(t)
-	skew.Add(int64(time.Hour))
+	gaps := func() []archive.Gap { return mustOpenArchive(t, s).Summary().Gaps }
+	singleLog(t, m.Nodes[1], "t")
+	flush(t, m.Nodes[1])
+	passHour()
 	m.write("t", 0, "k=0")
-	m.nodes[1].flush(t)
-	if _, err := prepare(now().Add(-30 * time.Minute)); err != nil || len(longGaps()) > 0 {
-		t.Fatalf("the idle hour has the gaps %v: %v", longGaps(), err)
+	flush(t, m.Nodes[1])
+	if _, err := prepare(now().Add(-30 * time.Minute)); err != nil || len(gaps()) > 0 {
+		t.Fatalf("the idle hour has the gaps %v: %v", gaps(), err)
 	}
 
 	s.SetFault(storeDown)
 	m.write("t", 0, "k=1")
-	disk := m.powerOff(1)
+	disk := m.PowerOff(1)
 	s.SetFault(nil)
-	skew.Add(int64(time.Hour))
-	m.start(map[int32]*vfstest.Mem{1: disk})
-	m.nodes[1].flush(t)
+	passHour()
+	m.StartOn(map[int32]*vfstest.Mem{1: disk})
+	flush(t, m.Nodes[1])
 	_, err := prepare(now().Add(-30 * time.Minute))
-	if _, isRejected := errors.AsType[*restore.RejectedError](err); !isRejected || len(longGaps()) != 1 {
-		t.Fatalf("the outage has the gaps %v: %v", longGaps(), err)
+	if _, isRejected := errors.AsType[*restore.RejectedError](err); !isRejected || len(gaps()) != 1 {
+		t.Fatalf("the outage has the gaps %v: %v", gaps(), err)
 	}
-	m.await("the gap in the node's report", func() bool {
-		c := m.nodes[1].ArchiveReport().Catalog
+	m.Await("the gap in the node's report", func() bool {
+		c := m.Nodes[1].ArchiveReport().Catalog
 		return c != nil && c.PointGapSeconds >= time.Hour.Seconds() && len(c.NewestGaps) > 0
 	})
 }
@@ -176,32 +183,35 @@ func TestArchiveNamesItsGaps(t *testing.T) {
 // Two copies of a node run at the same time, and both put the manifest that follows their common head. Neither makes it
 // the head. After a take-over, the newest point has the records of one copy, and none of the other.
 func TestArchiveWithTwoSimultaneousWriters(t *testing.T) {
-	t.Parallel()
+	simulate(t, testArchiveWithTwoSimultaneousWriters)
+}
+
+func testArchiveWithTwoSimultaneousWriters(t *testing.T) {
 	s, disk := storetest.NewMemory(), vfstest.NewMem(1)
 	b := startArchiving(t, disk, s, fastArchive)
-	l := b.singleLog(t, "t")
-	b.write(t, l, 0, "k=shared")
-	b.flush(t)
-	b.mustClose(t)
+	l := singleLog(t, b, "t")
+	write(t, b, l, 0, "k=shared")
+	flush(t, b)
+	b.Stop()
 
 	head := b.Image().Archive.Head
 	racing := withPutBarrier{s, &barrier{open: make(chan struct{})}, &barrier{open: make(chan struct{})}}
-	var copies []*Broker
+	var copies []*brokertest.Node
 	for i := range uint64(2) {
 		c := startArchiving(t, disk.CrashMode(rand.New(rand.NewPCG(i, 2)), vfstest.None), racing, fastArchive)
 		copied, _ := c.Log("t", 0)
-		c.write(t, copied, 0, slices.Repeat([]string{fmt.Sprint("k=copy", i)}, int(i+1))...)
+		write(t, c, copied, 0, slices.Repeat([]string{fmt.Sprint("k=copy", i)}, int(i+1))...)
 		copies = append(copies, c)
 	}
 	for _, c := range copies {
-		if c.awaitCondition(t, condition.ArchiveStopped, true); c.Image().Archive.Head != head {
+		if awaitCondition(t, c, condition.ArchiveStopped, true); c.Image().Archive.Head != head {
 			t.Errorf("a copy has made %s the head", c.Image().Archive.Head)
 		}
 	}
-	if _, err := copies[1].takeOverArchive(t.Context(), struct{}{}, true); err != nil {
+	if _, err := TakeOverArchive(copies[1].Broker, t.Context(), struct{}{}, true); err != nil {
 		t.Fatal(err)
 	}
-	copies[1].flush(t)
+	flush(t, copies[1])
 	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared", "0:k=shared 1:k=copy1 2:k=copy1")
 	a := mustOpenArchive(t, s)
 	if r, err := a.Verify(t.Context(), archive.VerifyOptions{Deep: true}); err != nil || len(r.Damage) > 0 {
@@ -244,23 +254,23 @@ func (b *barrier) await(ctx context.Context) {
 
 // Three nodes archive with a running time so fast that the window passes. The writer merges packs, prunes points and
 // deletes their objects. The remaining points are exact, and a read of a pruned point fails.
-func TestArchiveIsMergedAndPruned(t *testing.T) {
-	t.Parallel()
+func TestArchiveIsMergedAndPruned(t *testing.T) { simulate(t, testArchiveIsMergedAndPruned) }
+
+func testArchiveIsMergedAndPruned(t *testing.T) {
 	s, timing := storetest.NewMemory(), fastArchive
 	// Each manifest adds the longest running time, which is five minutes.
 	timing.Manifest, timing.Idle, timing.Speedup = 10*time.Millisecond, 10*time.Millisecond, 1_000_000
-	skipLongScenario(t)
 	m := reserveCluster(t, 1, 2, 3)
-	m.archive = ArchiveOptions{s, timing}
-	m.settings = []string{"chronik.archive.retention.ms=3600000"}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1), 2: vfstest.NewMem(2), 3: vfstest.NewMem(3)})
-	m.awaitThreeVoters()
-	m.nodes[1].mustCreateOn(t, "kept", [][]int32{{1, 2, 3}})
-	m.nodes[1].mustCreateOn(t, "purged", [][]int32{{2, 3, 1}}, "chronik.undelete.ms=0")
+	m.setArchive(s, timing)
+	m.Settings = append(m.Settings, "chronik.archive.retention.ms=3600000")
+	m.Start(1, 2, 3)
+	m.AwaitVoters(3)
+	m.Nodes[1].CreateTopicOn("kept", [][]int32{{1, 2, 3}})
+	m.Nodes[1].CreateTopicOn("purged", [][]int32{{2, 3, 1}}, "chronik.undelete.ms=0")
 	m.write("purged", 0, "k=obsolete")
-	m.nodes[1].flush(t)
+	flush(t, m.Nodes[1])
 	var early *archive.Snapshot
-	m.await("a snapshot", func() bool {
+	m.Await("a snapshot", func() bool {
 		a, err := archive.Open(t.Context(), s)
 		if err == nil {
 			early, err = a.Snapshot(t.Context(), a.Summary().Newest.Number)
@@ -268,21 +278,21 @@ func TestArchiveIsMergedAndPruned(t *testing.T) {
 		return err == nil
 	})
 	firstObjects := s.Names()
-	m.nodes[1].mustDelete(t, "purged")
+	mustDelete(t, m.Nodes[1], "purged")
 
 	// Each record gets a pack of its own, until there are more than one merge takes.
 	const records = 32
 	for i := range records {
 		m.write("kept", fillsSegment, fmt.Sprint("k=", i))
-		m.nodes[1].flush(t)
+		flush(t, m.Nodes[1])
 	}
-	m.await("merging, pruning and deletion", func() bool {
+	m.Await("merging, pruning and deletion", func() bool {
 		names := s.Names()
-		status, _ := m.nodes[1].ArchiveStatus()
+		status, _ := m.Nodes[1].ArchiveStatus()
 		return status.Oldest.Number > early.Number && status.Packs > 0 && status.Packs < records/2 &&
 			!slices.ContainsFunc(firstObjects, func(name string) bool { return slices.Contains(names, name) })
 	})
-	_, l := m.leader("kept")
+	_, l := m.Leader("kept")
 	var want []string
 	for int64(len(want)) < l.LogEnd() {
 		raw, err := l.Read(partition.ReadRequest{Offset: int64(len(want)), UpTo: l.LogEnd(), AtLeastOne: true})
@@ -292,7 +302,7 @@ func TestArchiveIsMergedAndPruned(t *testing.T) {
 		want = append(want, describeRecords(t, raw, 0)...)
 	}
 	for node := range int32(3) {
-		m.powerOff(node + 1)
+		m.PowerOff(node + 1)
 	}
 
 	a := mustOpenArchive(t, s)
@@ -316,8 +326,9 @@ func TestArchiveIsMergedAndPruned(t *testing.T) {
 }
 
 // A restore without a time has the records that the cluster has not uploaded yet, or says that it may lack them.
-func TestTopicRestoreCatchesUp(t *testing.T) {
-	t.Parallel()
+func TestTopicRestoreCatchesUp(t *testing.T) { simulate(t, testTopicRestoreCatchesUp) }
+
+func testTopicRestoreCatchesUp(t *testing.T) {
 	dir, rare := t.TempDir(), fastArchive
 	s, err := store.Open(dir, store.Options{})
 	if err != nil {
@@ -325,17 +336,18 @@ func TestTopicRestoreCatchesUp(t *testing.T) {
 	}
 	rare.Manifest = time.Hour
 	m, failing := reserveCluster(t, 1), &switchedStore{Store: s}
-	m.archive, m.settings = ArchiveOptions{failing, rare}, []string{"chronik.archive.url=" + dir}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1)})
-	b := m.nodes[1]
-	b.singleLog(t, "t")
+	m.setArchive(failing, rare)
+	m.Settings = append(m.Settings, "chronik.archive.url="+dir)
+	m.Start(1)
+	b := m.Nodes[1]
+	singleLog(t, b, "t")
 	m.write("t", 0, "k=first")
-	b.flush(t)
+	flush(t, b)
 	m.write("t", 0, "k=last")
-	b.mustDelete(t, "t")
+	mustDelete(t, b, "t")
 	for _, isDown := range []bool{true, false} {
 		failing.isDown.Store(isDown)
-		plan, err := b.planTopicRestore(t.Context(), operation.TopicRestore{Topic: "t"})
+		plan, err := PlanTopicRestore(b.Broker, t.Context(), operation.TopicRestore{Topic: "t"})
 		if err != nil {
 			t.Fatal(err)
 		}

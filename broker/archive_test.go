@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"bytes"
@@ -12,6 +12,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
@@ -28,41 +31,38 @@ import (
 )
 
 // A node continues its archive after a restart and after a power failure, and a clean shutdown uploads a last point.
-func TestArchiveOfOneNode(t *testing.T) {
-	t.Parallel()
+func TestArchiveOfOneNode(t *testing.T) { simulate(t, testArchiveOfOneNode) }
+
+func testArchiveOfOneNode(t *testing.T) {
 	s, disk := storetest.NewMemory(), vfstest.NewMem(1)
 	b := startArchiving(t, disk, s, fastArchive)
-	l, excluded := b.singleLog(t, "t"), b.singleLog(t, "excluded", "chronik.archive.enable=false")
+	l, excluded := singleLog(t, b, "t"), singleLog(t, b, "excluded", "chronik.archive.enable=false")
 	id := node.ReplicaID(l.Log)
-	b.write(t, l, 0, "a=1", "b=2")
-	b.write(t, excluded, 0, "secret=1")
-	b.flush(t)
+	write(t, b, l, 0, "a=1", "b=2")
+	write(t, b, excluded, 0, "secret=1")
+	flush(t, b)
 	if p := readPoints(t, s, node.ReplicaID(excluded.Log)); !p[len(p)-1].Excluded || p[len(p)-1].Start != 1 {
 		t.Errorf("a topic that is not archived has the position %v", p[len(p)-1].Position)
 	}
-	round := b.rounds.Latest().Index
-	b.write(t, l, 0, "c=3")
-	b.flush(t)
-	if got := b.rounds.Latest().Index; got > max(round, b.meta.IndexToReconcile()) || got == b.Image().Index {
+	round := b.Rounds().Latest().Index
+	write(t, b, l, 0, "c=3")
+	flush(t, b)
+	if got := b.Rounds().Latest().Index; got > max(round, b.Meta().IndexToReconcile()) || got == b.Image().Index {
 		t.Errorf("a head of the archive has woken the reconciler at index %d", got)
 	}
 
 	s.SetFault(storeDown)
-	b.write(t, l, 0, "d=4")
-	crashed := disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
-	disk.PowerOff()
-	_ = b.Close(t.Context())
+	write(t, b, l, 0, "d=4")
+	b.PowerOff()
 	s.SetFault(nil)
 	// The first round uploads what the crash has left. Only the shutdown can upload what is written after it.
 	rare := fastArchive
 	rare.Manifest = time.Hour
-	b = startArchiving(t, crashed, s, rare)
-	b.flush(t)
+	b = startArchiving(t, b.Disk, s, rare)
+	flush(t, b)
 	l, _ = b.Log("t", 0)
-	b.write(t, l, 0, "e=5")
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	write(t, b, l, 0, "e=5")
+	b.Stop()
 	expectPoints(t, s, id, "0:a=1 1:b=2", "0:a=1 1:b=2 2:c=3", "0:a=1 1:b=2 2:c=3 3:d=4",
 		"0:a=1 1:b=2 2:c=3 3:d=4 4:e=5")
 	for _, name := range s.Names() {
@@ -71,25 +71,25 @@ func TestArchiveOfOneNode(t *testing.T) {
 		}
 	}
 
-	_, err := openArchiving(t, vfstest.NewMem(2), ArchiveOptions{s, fastArchive})
+	err := newArchiving(t, vfstest.NewMem(2), ArchiveOptions{s, fastArchive}).TryStart(t.Context())
 	if _, ok := errors.AsType[*node.PermanentError](err); !ok {
 		t.Errorf("an empty node on the archive of another cluster: %v", err)
 	}
 }
 
 // A transaction marker follows its decision in the WAL of a single node, without waiting for it. No point may have the
-// later write without the earlier one.
+// later write without the earlier one. The test runs in real time, in which a point can fall between two writes.
 func TestArchivePointsFollowTheWAL(t *testing.T) {
 	t.Parallel()
 	s, timing := storetest.NewMemory(), fastArchive
 	timing.Point = time.Millisecond
 	b := startArchiving(t, vfstest.NewMem(1), s, timing)
-	logs := []serving.LeaderLog{b.singleLog(t, "decisions"), b.singleLog(t, "markers")}
+	logs := []serving.LeaderLog{singleLog(t, b, "decisions"), singleLog(t, b, "markers")}
 	testenv.Eventually(t, "50 points", func() bool {
 		done := make(chan error, 400)
 		for i := range cap(done) {
 			l := logs[i%2]
-			l.Append(recordBatch(t, 1), partition.AppendInfo{LeaderEpoch: l.Epoch},
+			l.Append(brokertest.Batch(t, 1), partition.AppendInfo{LeaderEpoch: l.Epoch},
 				func(_ partition.Appended, err error) { done <- err })
 		}
 		for range cap(done) {
@@ -115,20 +115,21 @@ func TestArchivePointsFollowTheWAL(t *testing.T) {
 }
 
 // While the store is down, retention, compaction and DeleteRecords remove nothing that a waiting point needs.
-func TestCleanerWaitsForTheArchive(t *testing.T) {
-	t.Parallel()
+func TestCleanerWaitsForTheArchive(t *testing.T) { simulate(t, testCleanerWaitsForTheArchive) }
+
+func testCleanerWaitsForTheArchive(t *testing.T) {
 	s, disk := storetest.NewMemory(), vfstest.NewMem(1)
 	b := startArchiving(t, disk, s, fastArchive)
-	retained := b.singleLog(t, "retained", smallSegments, "retention.bytes=1")
-	compacted := b.singleLog(t, "compacted", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
-	deleted := b.singleLog(t, "deleted", smallSegments)
+	retained := singleLog(t, b, "retained", smallSegments, "retention.bytes=1")
+	compacted := singleLog(t, b, "compacted", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+	deleted := singleLog(t, b, "deleted", smallSegments)
 	writeAll := func(records ...string) {
 		for _, l := range []serving.LeaderLog{retained, compacted, deleted} {
-			b.write(t, l, fillsSegment, records...)
+			write(t, b, l, fillsSegment, records...)
 		}
 	}
 	writeAll("k=0")
-	b.flush(t)
+	flush(t, b)
 	s.SetFault(storeDown)
 	writeAll("k=1")
 	awaitQueuedPoint(t, b)
@@ -139,39 +140,42 @@ func TestCleanerWaitsForTheArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitQueuedPoint(t, b)
-	b.clean(t)
+	clean(t, b)
 	if start := retained.LogStart(); start > 1 {
 		t.Errorf("retention has moved the log start to %d, but the archive ends at 1", start)
 	}
-	b.awaitCondition(t, condition.ArchiveFailing, true)
+	awaitCondition(t, b, condition.ArchiveFailing, true)
 	// A checkpoint that lists files below the log start is valid.
 	crashed := disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
 	verifyDisk(t, crashed)
 	restarted := startBroker(t, crashed, nil, "chronik.journal.max.bytes=67108864")
-	if len(restarted.storage.Report().Findings) > 0 {
-		t.Errorf("recovery has found %+v", restarted.storage.Report().Findings)
+	if len(restarted.Storage().Report().Findings) > 0 {
+		t.Errorf("recovery has found %+v", restarted.Storage().Report().Findings)
 	}
 
 	s.SetFault(nil)
-	b.flush(t)
-	b.awaitCondition(t, condition.ArchiveFailing, false)
+	flush(t, b)
+	awaitCondition(t, b, condition.ArchiveFailing, false)
 	expectPoints(t, s, node.ReplicaID(compacted.Log), "0:k=0 1:k=1", "0:k=0 1:k=1 2:k=2 3:k=3")
 	expectPoints(t, s, node.ReplicaID(deleted.Log), "0:k=0 1:k=1", "3:k=3")
 	testenv.Eventually(t, "the cleaner to continue", func() bool {
-		b.clean(t)
+		clean(t, b)
 		return retained.LogStart() == 3 && compacted.Size() < 3*fillsSegment && deleted.Size() < 2*fillsSegment
 	})
-	b.flush(t)
+	flush(t, b)
 	expectPoints(t, s, node.ReplicaID(retained.Log), "0:k=0 1:k=1", "3:k=3")
 }
 
 // Retention does not rely on the newest manifest alone, because a copy of the cluster can write a competing one.
 func TestRetentionWaitsForASecondManifest(t *testing.T) {
-	t.Parallel()
+	simulate(t, testRetentionWaitsForASecondManifest)
+}
+
+func testRetentionWaitsForASecondManifest(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	l := b.singleLog(t, "t", smallSegments, "retention.bytes=1")
-	b.flush(t)
+	l := singleLog(t, b, "t", smallSegments, "retention.bytes=1")
+	flush(t, b)
 	// The store accepts manifests until one has the records.
 	s.SetFault(func(ctx context.Context, op store.Operation, name string, perform func() error) error {
 		if op == store.Put && strings.HasPrefix(name, "manifests/") {
@@ -184,42 +188,43 @@ func TestRetentionWaitsForASecondManifest(t *testing.T) {
 		}
 		return perform()
 	})
-	b.write(t, l, fillsSegment, "k=0", "k=1")
+	write(t, b, l, fillsSegment, "k=0", "k=1")
 	testenv.Eventually(t, "a head with the records", func() bool {
 		status, _ := b.ArchiveStatus()
 		return status.Packs > 0 && status.Error != ""
 	})
-	if b.clean(t); l.LogStart() != 0 {
+	if clean(t, b); l.LogStart() != 0 {
 		t.Errorf("retention has moved the log start to %d", l.LogStart())
 	}
 	s.SetFault(nil)
-	testenv.Eventually(t, "retention", func() bool { b.clean(t); return l.LogStart() == 1 })
+	testenv.Eventually(t, "retention", func() bool { clean(t, b); return l.LogStart() == 1 })
 }
 
-// lowDisk is a disk that has little more free space than the reserve that openArchiving sets.
+// lowDisk is a disk that has little more free space than the reserve that startArchiving sets.
 type lowDisk struct{ vfs.FS }
 
 func (lowDisk) Free(string) (int64, error) { return 1 << 30, nil }
 
 // A node with a nearly full disk stops waiting for the archive, and says so. The archive then gets a new base, so that
 // a key whose tombstone was never uploaded does not come back.
-func TestArchiveGivesWay(t *testing.T) {
-	t.Parallel()
+func TestArchiveGivesWay(t *testing.T) { simulate(t, testArchiveGivesWay) }
+
+func testArchiveGivesWay(t *testing.T) {
 	s, impatient := storetest.NewMemory(), fastArchive
 	impatient.LowDisk = 20 * time.Millisecond
 	b := startArchiving(t, lowDisk{vfstest.NewMem(1)}, s, impatient)
-	retained := b.singleLog(t, "retained", smallSegments, "retention.bytes=1")
-	compacted := b.singleLog(t, "compacted", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0",
+	retained := singleLog(t, b, "retained", smallSegments, "retention.bytes=1")
+	compacted := singleLog(t, b, "compacted", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0")
-	b.write(t, retained, fillsSegment, "k=0")
-	b.write(t, compacted, 0, "erased=0")
-	b.flush(t)
+	write(t, b, retained, fillsSegment, "k=0")
+	write(t, b, compacted, 0, "erased=0")
+	flush(t, b)
 	s.SetFault(storeDown)
-	b.write(t, retained, fillsSegment, "k=1", "k=2")
-	b.write(t, compacted, fillsSegment, "erased", "k=2", "k=3")
+	write(t, b, retained, fillsSegment, "k=1", "k=2")
+	write(t, b, compacted, fillsSegment, "erased", "k=2", "k=3")
 	next := 4
 	testenv.Eventually(t, "the cleaner to pass the archive", func() bool {
-		b.clean(t)
+		clean(t, b)
 		first, err := compacted.Read(partition.ReadRequest{UpTo: compacted.LogEnd(), MaxBytes: 1, AtLeastOne: true})
 		if err != nil {
 			t.Fatal(err)
@@ -227,17 +232,17 @@ func TestArchiveGivesWay(t *testing.T) {
 		isErased := !strings.Contains(strings.Join(describeRecords(t, first, 0), " "), "erased")
 		// A tombstone expires in a later run than the one that first sees it, and a run needs new records.
 		if !isErased && b.Image().Archive.Gaps[node.ReplicaID(compacted.Log)] >= compacted.ClosedEnd() {
-			b.write(t, compacted, fillsSegment, fmt.Sprint("k=", next))
+			write(t, b, compacted, fillsSegment, fmt.Sprint("k=", next))
 			next++
 		}
 		return isErased && retained.ArchiveState().First == 2
 	})
 	testenv.Eventually(t, "an incident", func() bool {
-		return b.incidents.CountsByClass()["archive-gap"] > 0
+		return b.Incidents().CountsByClass()["archive-gap"] > 0
 	})
 
 	s.SetFault(nil)
-	b.flush(t)
+	flush(t, b)
 	expectPoints(t, s, node.ReplicaID(retained.Log), "0:k=0", "2:k=2")
 	points := readPoints(t, s, node.ReplicaID(compacted.Log))
 	for _, p := range points {
@@ -252,10 +257,10 @@ func TestArchiveGivesWay(t *testing.T) {
 		t.Errorf("the newest point ends at %d, the log at %d", newest.End, compacted.LogEnd())
 	}
 	// A gap closes with a manifest, and the last gap may have been committed after the last manifest.
-	other := b.singleLog(t, "other")
+	other := singleLog(t, b, "other")
 	testenv.Eventually(t, "the gaps to close", func() bool {
-		b.write(t, other, 0, "k=v")
-		b.flush(t)
+		write(t, b, other, 0, "k=v")
+		flush(t, b)
 		status, _ := b.ArchiveStatus()
 		return status.Gaps > 0 && status.OpenGaps == 0
 	})
@@ -263,21 +268,21 @@ func TestArchiveGivesWay(t *testing.T) {
 
 // The cleaner removes a tombstone while a base of two packs is being uploaded, after the first pack has taken the
 // value. The base must begin again, or the key would come back.
-func TestBaseSurvivesTheCleaner(t *testing.T) {
-	t.Parallel()
-	skipLongScenario(t)
+func TestBaseSurvivesTheCleaner(t *testing.T) { simulate(t, testBaseSurvivesTheCleaner) }
+
+func testBaseSurvivesTheCleaner(t *testing.T) {
 	s, impatient := storetest.NewMemory(), fastArchive
 	impatient.LowDisk = 20 * time.Millisecond
 	s.SetFault(storeDown)
 	b := startArchiving(t, lowDisk{vfstest.NewMem(1)}, s, impatient)
-	l := b.singleLog(t, "t", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0",
+	l := singleLog(t, b, "t", smallSegments, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0")
-	b.write(t, l, 0, "erased=0")
+	write(t, b, l, 0, "erased=0")
 	for i := range archive.MaxPack/fillsSegment + 2 {
-		b.write(t, l, fillsSegment, fmt.Sprint("key", i, "=v"))
+		write(t, b, l, fillsSegment, fmt.Sprint("key", i, "=v"))
 	}
 	tombstone := l.LogEnd()
-	b.write(t, l, 0, "erased")
+	write(t, b, l, 0, "erased")
 	var packs atomic.Int32
 	s.SetFault(func(_ context.Context, op store.Operation, name string, perform func() error) error {
 		if op == store.Put && strings.HasPrefix(name, "packs/") && packs.Add(1) > 1 {
@@ -288,14 +293,14 @@ func TestBaseSurvivesTheCleaner(t *testing.T) {
 	testenv.Eventually(t, "the first pack", func() bool { return packs.Load() > 1 })
 	testenv.Eventually(t, "the tombstone to expire", func() bool {
 		if b.Image().Archive.Gaps[node.ReplicaID(l.Log)] >= l.ClosedEnd() {
-			b.clean(t)
-			b.write(t, l, fillsSegment, "filler=v")
+			clean(t, b)
+			write(t, b, l, fillsSegment, "filler=v")
 		}
 		raw, err := l.Read(partition.ReadRequest{Offset: tombstone, UpTo: l.LogEnd(), MaxBytes: 1, AtLeastOne: true})
 		return err == nil && !slices.Contains(describeRecords(t, raw, 0), fmt.Sprint(tombstone, ":erased"))
 	})
 	s.SetFault(nil)
-	b.flush(t)
+	flush(t, b)
 	points := readPoints(t, s, node.ReplicaID(l.Log))
 	if p := points[len(points)-1]; p.End != l.LogEnd() || !strings.HasPrefix(p.records, "1:key0=v 2:key1=v ") {
 		t.Errorf("the newest point ends at %d and has %.60s", p.End, p.records)
@@ -303,69 +308,70 @@ func TestBaseSurvivesTheCleaner(t *testing.T) {
 }
 
 // A copy of a node stays out of the archive until an operator lets it take over, which in turn stops the original.
-func TestArchiveHasOneWriter(t *testing.T) {
-	t.Parallel()
+func TestArchiveHasOneWriter(t *testing.T) { simulate(t, testArchiveHasOneWriter) }
+
+func testArchiveHasOneWriter(t *testing.T) {
 	s, disk := storetest.NewMemory(), vfstest.NewMem(1)
 	original := startArchiving(t, disk, s, fastArchive)
-	l := original.singleLog(t, "t")
-	original.write(t, l, 0, "k=shared")
-	original.flush(t)
+	l := singleLog(t, original, "t")
+	write(t, original, l, 0, "k=shared")
+	flush(t, original)
 	copied := disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
-	original.write(t, l, 0, "k=original")
-	original.flush(t)
+	write(t, original, l, 0, "k=original")
+	flush(t, original)
 
 	before := s.Names()
 	clone := startArchiving(t, copied, s, fastArchive)
 	cloned, _ := clone.Log("t", 0)
-	clone.write(t, cloned, 0, "k=clone")
-	clone.awaitCondition(t, condition.ArchiveStopped, true)
-	if r, err := clone.takeOverArchive(t.Context(), struct{}{}, false); err != nil || !r.Needed || r.Manifest == 0 {
+	write(t, clone, cloned, 0, "k=clone")
+	awaitCondition(t, clone, condition.ArchiveStopped, true)
+	if r, err := TakeOverArchive(clone.Broker, t.Context(), struct{}{}, false); err != nil || !r.Needed || r.Manifest == 0 {
 		t.Fatalf("the dry run returned %+v, %v", r, err)
 	}
-	if r, err := original.takeOverArchive(t.Context(), struct{}{}, true); err != nil || r.Needed {
+	if r, err := TakeOverArchive(original.Broker, t.Context(), struct{}{}, true); err != nil || r.Needed {
 		t.Fatalf("the owner of the archive returned %+v, %v", r, err)
 	}
 	if after := s.Names(); !slices.Equal(before, after) {
 		t.Fatalf("the store had %v, and now has %v", before, after)
 	}
 
-	if _, err := clone.takeOverArchive(t.Context(), struct{}{}, true); err != nil {
+	if _, err := TakeOverArchive(clone.Broker, t.Context(), struct{}{}, true); err != nil {
 		t.Fatal(err)
 	}
-	clone.flush(t)
-	original.write(t, l, 0, "k=late")
-	original.awaitCondition(t, condition.ArchiveStopped, true)
-	clone.write(t, cloned, 0, "k=again")
-	clone.flush(t)
-	clone.awaitCondition(t, condition.ArchiveStopped, false)
+	flush(t, clone)
+	write(t, original, l, 0, "k=late")
+	awaitCondition(t, original, condition.ArchiveStopped, true)
+	write(t, clone, cloned, 0, "k=again")
+	flush(t, clone)
+	awaitCondition(t, clone, condition.ArchiveStopped, false)
 	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=shared 1:k=original", "0:k=shared 1:k=clone 2:k=again")
 }
 
 // A node whose store is not the one with its archive, such as a directory that is not mounted, begins no new archive.
-func TestArchiveNeedsItsHead(t *testing.T) {
-	t.Parallel()
+func TestArchiveNeedsItsHead(t *testing.T) { simulate(t, testArchiveNeedsItsHead) }
+
+func testArchiveNeedsItsHead(t *testing.T) {
 	s, disk := storetest.NewMemory(), vfstest.NewMem(1)
 	b := startArchiving(t, disk, s, fastArchive)
-	b.flush(t)
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	flush(t, b)
+	b.Stop()
 	empty := storetest.NewMemory()
 	b = startArchiving(t, disk, empty, fastArchive)
-	b.awaitCondition(t, condition.ArchiveStopped, true)
+	awaitCondition(t, b, condition.ArchiveStopped, true)
 	if names := empty.Names(); len(names) > 0 {
 		t.Errorf("the node has written %v", names)
 	}
 }
 
 // A directory that is unmounted while the node runs can be taken over like any empty location.
-func TestArchiveLosesItsStore(t *testing.T) {
-	t.Parallel()
+func TestArchiveLosesItsStore(t *testing.T) { simulate(t, testArchiveLosesItsStore) }
+
+func testArchiveLosesItsStore(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	l := b.singleLog(t, "t")
-	b.write(t, l, 0, "k=first")
-	b.flush(t)
+	l := singleLog(t, b, "t")
+	write(t, b, l, 0, "k=first")
+	flush(t, b)
 	var unmount sync.Once
 	s.SetFault(func(_ context.Context, op store.Operation, name string, perform func() error) error {
 		if op == store.Put && strings.HasPrefix(name, "manifests/") {
@@ -377,22 +383,23 @@ func TestArchiveLosesItsStore(t *testing.T) {
 		}
 		return perform()
 	})
-	b.write(t, l, 0, "k=second")
-	b.awaitCondition(t, condition.ArchiveStopped, true)
-	if _, err := b.takeOverArchive(t.Context(), struct{}{}, true); err != nil {
+	write(t, b, l, 0, "k=second")
+	awaitCondition(t, b, condition.ArchiveStopped, true)
+	if _, err := TakeOverArchive(b.Broker, t.Context(), struct{}{}, true); err != nil {
 		t.Fatal(err)
 	}
-	b.flush(t)
+	flush(t, b)
 	expectPoints(t, s, node.ReplicaID(l.Log), "0:k=first 1:k=second")
 }
 
 // A write to a directory that is briefly not mounted succeeds, and is gone afterwards.
-func TestArchiveRepeatsVanishedWrites(t *testing.T) {
-	t.Parallel()
+func TestArchiveRepeatsVanishedWrites(t *testing.T) { simulate(t, testArchiveRepeatsVanishedWrites) }
+
+func testArchiveRepeatsVanishedWrites(t *testing.T) {
 	for _, dir := range []string{"packs/", "metadata/", "manifests/"} {
 		s := storetest.NewMemory()
 		b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-		b.flush(t)
+		flush(t, b)
 		var hasVanished atomic.Bool
 		s.SetFault(func(_ context.Context, op store.Operation, name string, perform func() error) error {
 			if op == store.Put && strings.HasPrefix(name, dir) && !hasVanished.Swap(true) {
@@ -400,19 +407,22 @@ func TestArchiveRepeatsVanishedWrites(t *testing.T) {
 			}
 			return perform()
 		})
-		l := b.singleLog(t, "t")
-		b.write(t, l, 0, "k=v")
-		b.flush(t)
+		l := singleLog(t, b, "t")
+		write(t, b, l, 0, "k=v")
+		flush(t, b)
 		expectPoints(t, s, node.ReplicaID(l.Log), "0:k=v")
 	}
 }
 
 func TestCheckUploadsDamagedPartitionsAgain(t *testing.T) {
-	t.Parallel()
+	simulate(t, testCheckUploadsDamagedPartitionsAgain)
+}
+
+func testCheckUploadsDamagedPartitionsAgain(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	b.write(t, b.singleLog(t, "t"), 0, "k=v")
-	b.flush(t)
+	write(t, b, singleLog(t, b, "t"), 0, "k=v")
+	flush(t, b)
 	for _, name := range s.Names() {
 		if strings.HasPrefix(name, "packs/") {
 			data, _ := s.Get(t.Context(), name, 0, store.ToEnd)
@@ -420,10 +430,10 @@ func TestCheckUploadsDamagedPartitionsAgain(t *testing.T) {
 			s.Replace(name, data)
 		}
 	}
-	if _, err := b.checkArchive(t.Context(), struct{}{}, true); err != nil {
+	if _, err := CheckArchive(b.Broker, t.Context(), struct{}{}, true); err != nil {
 		t.Fatal(err)
 	}
-	b.awaitCondition(t, condition.ArchiveDamaged, true)
+	awaitCondition(t, b, condition.ArchiveDamaged, true)
 	testenv.Eventually(t, "the newest point can be read", func() bool {
 		a, err := archive.Open(t.Context(), s)
 		if err != nil {
@@ -436,12 +446,13 @@ func TestCheckUploadsDamagedPartitionsAgain(t *testing.T) {
 }
 
 // A store that never responds delays neither producers nor the shutdown.
-func TestArchiveWithAHangingStore(t *testing.T) {
-	t.Parallel()
+func TestArchiveWithAHangingStore(t *testing.T) { simulate(t, testArchiveWithAHangingStore) }
+
+func testArchiveWithAHangingStore(t *testing.T) {
 	s, timing := storetest.NewMemory(), fastArchive
 	timing.Flush = 10 * time.Millisecond
 	b := startArchiving(t, vfstest.NewMem(1), s, timing)
-	l := b.singleLog(t, "t")
+	l := singleLog(t, b, "t")
 	hanging := make(chan struct{}, 1)
 	s.SetFault(func(ctx context.Context, _ store.Operation, _ string, _ func() error) error {
 		select {
@@ -451,22 +462,21 @@ func TestArchiveWithAHangingStore(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	b.write(t, l, 0, "k=0")
+	write(t, b, l, 0, "k=0")
 	<-hanging
 	awaitQueuedPoint(t, b)
-	b.write(t, l, 0, "k=1")
-	b.clean(t)
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	write(t, b, l, 0, "k=1")
+	clean(t, b)
+	b.Stop()
 }
 
 // Requests fail at random, before or after they take effect. Every point is still a prefix of the log.
-func TestArchiveWithAnUnreliableStore(t *testing.T) {
-	t.Parallel()
+func TestArchiveWithAnUnreliableStore(t *testing.T) { simulate(t, testArchiveWithAnUnreliableStore) }
+
+func testArchiveWithAnUnreliableStore(t *testing.T) {
 	s := storetest.NewMemory()
 	b := startArchiving(t, vfstest.NewMem(1), s, fastArchive)
-	l := b.singleLog(t, "t")
+	l := singleLog(t, b, "t")
 	var requests atomic.Uint64
 	s.SetFault(func(_ context.Context, _ store.Operation, _ string, perform func() error) error {
 		random := rand.New(rand.NewPCG(1, requests.Add(1)))
@@ -479,9 +489,9 @@ func TestArchiveWithAnUnreliableStore(t *testing.T) {
 	})
 	var written []string
 	for i := range 12 {
-		b.write(t, l, 0, fmt.Sprint("k=", i))
+		write(t, b, l, 0, fmt.Sprint("k=", i))
 		written = append(written, fmt.Sprintf("%d:k=%d", i, i))
-		b.flush(t)
+		flush(t, b)
 	}
 	s.SetFault(nil)
 	var want []string

@@ -1,10 +1,13 @@
-package broker
+package broker_test
 
 import (
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/condition"
@@ -15,13 +18,14 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-func (b *Broker) conditionsOf(kind condition.Kind) []condition.Condition {
+func conditionsOf(b *brokertest.Node, kind condition.Kind) []condition.Condition {
 	return slices.DeleteFunc(b.Conditions(), func(c condition.Condition) bool { return c.Kind != kind })
 }
 
 // A record from the future blocks retention. It is reported until the records that the advice names are deleted.
-func TestBlockedRetention(t *testing.T) {
-	t.Parallel()
+func TestBlockedRetention(t *testing.T) { simulate(t, testBlockedRetention) }
+
+func testBlockedRetention(t *testing.T) {
 	b := startBroker(t, vfstest.NewMem(1), nil, "log.message.timestamp.after.max.ms=9223372036854775807")
 	appendAt := func(l *partition.Log, ahead time.Duration) {
 		builder := batch.NewBuilder(batch.None)
@@ -37,14 +41,14 @@ func TestBlockedRetention(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	future := b.mustCreate(t, "future")
+	future := mustCreate(t, b, "future")
 	appendAt(future, 400*24*time.Hour)
-	appendAt(b.mustCreate(t, "skewed"), 10*time.Minute)
-	if err := b.storage.Checkpoint(); err != nil { // writes the records to their segments
+	appendAt(mustCreate(t, b, "skewed"), 10*time.Minute)
+	if err := b.Storage().Checkpoint(); err != nil { // writes the records to their segments
 		t.Fatal(err)
 	}
-	b.monitor.ScanRetention()
-	got := b.conditionsOf(condition.RetentionBlocked)
+	b.Monitor().ScanRetention()
+	got := conditionsOf(b, condition.RetentionBlocked)
 	if len(got) != 1 || !strings.HasSuffix(got[0].Next.String(), "delete-records future --partition 0 --before 1") {
 		t.Fatalf("%+v", got)
 	}
@@ -57,26 +61,28 @@ func TestBlockedRetention(t *testing.T) {
 
 // The leader reports a hanging transaction. Once it has lost the quorum, it reports that instead, and no longer counts
 // the other nodes as responsive.
-func TestConditionsInCluster(t *testing.T) {
-	t.Parallel()
+func TestConditionsInCluster(t *testing.T) { simulate(t, testConditionsInCluster) }
+
+func testConditionsInCluster(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	m.createReplicated("t")
-	m.await("the transaction state topic", func() bool { return m.nodes[1].EnsureTransactionTopic(t.Context()) == nil })
-	n, l := m.leader("t")
+	m.Await("the transaction state topic", func() bool { return m.Nodes[1].EnsureTransactionTopic(t.Context()) == nil })
+	n, l := m.Leader("t")
 	m.appendInTxn(l, txn.Producer{ID: 999_999})
-	m.await("the hanging transaction", func() bool {
-		n, _ = m.leader("t")
-		got := n.conditionsOf(condition.TransactionHanging)
+	m.Await("the hanging transaction", func() bool {
+		n, _ = m.Leader("t")
+		got := conditionsOf(n, condition.TransactionHanging)
 		return len(got) == 1 && got[0].Node == n.NodeID() &&
 			strings.HasSuffix(got[0].Next.String(), "txn abort --topic t --partition 0 --start-offset 1")
 	})
-	for id := range m.nodes {
+	for _, running := range m.Running() {
+		id := running.NodeID()
 		if id != n.NodeID() {
-			m.powerOff(id)
+			m.PowerOff(id)
 		}
 	}
-	m.await("the loss of the quorum", func() bool {
+	m.Await("the loss of the quorum", func() bool {
 		st, got := n.Cluster(t.Context()), n.Conditions()
 		responsive := slices.DeleteFunc(st.Nodes, func(n stats.ClusterNode) bool { return n.State != stats.NodeUp })
 		return st.Stale && len(responsive) == 1 && len(got) == 1 && got[0].Kind == condition.NoQuorum
@@ -87,16 +93,17 @@ func TestConditionsInCluster(t *testing.T) {
 }
 
 // A node that is ready but outside an ISR says so until it has rejoined. A full disk keeps it outside for the test.
-func TestReadyButNotInSync(t *testing.T) {
-	t.Parallel()
+func TestReadyButNotInSync(t *testing.T) { simulate(t, testReadyButNotInSync) }
+
+func testReadyButNotInSync(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	follower := m.createReplicated("t")%3 + 1
 	m.fillDisk(follower, 1<<20)
-	m.await("the condition", func() bool {
-		h := m.nodes[follower].Health()
+	m.Await("the condition", func() bool {
+		h := m.Nodes[follower].Health()
 		return h.Ready && condition.Has(h.Conditions, condition.NotInSync)
 	})
-	m.nodes[follower].disk.SetLimit(1 << 40)
-	m.await("the end of the condition", func() bool { return len(m.nodes[follower].Conditions()) == 0 })
+	m.Nodes[follower].Disk.SetLimit(1 << 40)
+	m.Await("the end of the condition", func() bool { return len(m.Nodes[follower].Conditions()) == 0 })
 }

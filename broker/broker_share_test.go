@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"errors"
@@ -13,7 +13,10 @@ import (
 
 // Earlier releases let a client create a topic with the name that share groups need.
 func TestUserTopicWithNameOfShareStates(t *testing.T) {
-	t.Parallel()
+	simulate(t, testUserTopicWithNameOfShareStates)
+}
+
+func testUserTopicWithNameOfShareStates(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, mem, "share.coordinator.state.topic.num.partitions=1", "chronik.undelete.ms=3600000")
 	id := [16]byte{1, 2, 3}

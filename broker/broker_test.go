@@ -1,10 +1,13 @@
-package broker
+package broker_test
 
 import (
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -24,27 +27,20 @@ func hasCode(err error, code *kerr.Error) bool {
 }
 
 // mustProduce appends n records and waits for them.
-func (b *Broker) mustProduce(t testing.TB, l *partition.Log, n int) {
+func mustProduce(t testing.TB, b *brokertest.Node, l *partition.Log, n int) {
 	t.Helper()
 	for range n {
-		if err := <-b.produce(t, l, 100); err != nil {
+		if err := <-produce(t, b, l, 100); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// mustClose closes a node that the test opened itself.
-func (b *Broker) mustClose(t testing.TB) {
-	t.Helper()
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // TestLife restarts a node repeatedly, after clean shutdowns and after kills. Its identity and its acknowledged records
 // stay, leader epochs rise, and no producer ID is assigned twice.
-func TestLife(t *testing.T) {
-	t.Parallel()
+func TestLife(t *testing.T) { simulate(t, testLife) }
+
+func testLife(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	var id datadir.Identity
 	var epoch int32 = -1
@@ -54,10 +50,10 @@ func TestLife(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.mustRegister(t)
+		failOnError(t, b.Register(t.Context()))
 		if round == 0 {
 			id = b.Identity()
-			b.mustCreate(t, "t")
+			mustCreate(t, b, "t")
 		}
 		if got := b.Identity(); got.ClusterID != id.ClusterID || got.DirectoryID != id.DirectoryID || got.NodeID != 1 ||
 			b.ClusterID() != id.ClusterID {
@@ -69,14 +65,14 @@ func TestLife(t *testing.T) {
 				epoch, err)
 		}
 		epoch = l.LeaderEpoch()
-		b.mustProduce(t, l.Log, 10)
+		mustProduce(t, b, l.Log, 10)
 		p, err := b.NextProducerID(t.Context())
 		if err != nil || producers[p] {
 			t.Fatalf("round %d: producer id %d, %v; before %v", round, p, err, producers)
 		}
 		producers[p] = true
 		killed := mem.Kill()
-		b.mustClose(t)
+		b.Stop()
 		verifyDisk(t, mem)
 		if round%2 == 1 {
 			mem = killed
@@ -86,8 +82,9 @@ func TestLife(t *testing.T) {
 
 // A node is ready only between its registration and its shutdown or failure. A second node cannot open the same
 // directory.
-func TestReadiness(t *testing.T) {
-	t.Parallel()
+func TestReadiness(t *testing.T) { simulate(t, testReadiness) }
+
+func testReadiness(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b, err := openBroker(t, mem)
 	if err != nil {
@@ -99,15 +96,15 @@ func TestReadiness(t *testing.T) {
 	if _, err := openBroker(t, mem); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("a second node: %v", err)
 	}
-	b.mustRegister(t)
-	if h := b.Health(); !h.Ready || !h.Live || len(h.Reasons) != 0 || len(b.life.Listeners()) != 1 {
+	failOnError(t, b.Register(t.Context()))
+	if h := b.Health(); !h.Ready || !h.Live || len(h.Reasons) != 0 || len(b.Life().Listeners()) != 1 {
 		t.Errorf("serving: %+v", h)
 	}
-	b.life.Fail(errors.New("the disk is on fire"))
+	b.Life().Fail(errors.New("the disk is on fire"))
 	if h := b.Health(); h.Ready || h.Live || !strings.Contains(fmt.Sprint(h.Reasons), "on fire") {
 		t.Errorf("failed: %+v", h)
 	}
-	b.mustClose(t)
+	b.Stop()
 	if _, err := openBroker(t, mem, "node.id=2"); err == nil ||
 		!strings.Contains(err.Error(), "belongs to another node") {
 		t.Errorf("another node's directory: %v", err)
@@ -121,12 +118,13 @@ func TestReadiness(t *testing.T) {
 
 // TestTopics creates, extends, deletes and recreates a topic. Each change is effective when the call returns, and a
 // recreated topic inherits nothing from the deleted one.
-func TestTopics(t *testing.T) {
-	t.Parallel()
+func TestTopics(t *testing.T) { simulate(t, testTopics) }
+
+func testTopics(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, mem, noTrash)
-	l := b.mustCreate(t, "t")
-	b.mustProduce(t, l, 5)
+	l := mustCreate(t, b, "t")
+	mustProduce(t, b, l, 5)
 	first := l.Identity().ID
 	if r := b.CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: -1}},
 		false)[0]; !hasCode(r.Err, kerr.TopicAlreadyExists) {
@@ -159,21 +157,21 @@ func TestTopics(t *testing.T) {
 	if _, err := b.Log("t", 0); !hasCode(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("deleted: %v", err)
 	}
-	if err := <-b.produce(t, l, 10); err == nil {
+	if err := <-produce(t, b, l, 10); err == nil {
 		t.Error("the deleted log accepts records")
 	}
 	if err := b.DeleteTopic(t.Context(), first); !hasCode(err, kerr.UnknownTopicID) {
 		t.Errorf("deleted twice: %v", err)
 	}
-	l = b.mustCreate(t, "t")
+	l = mustCreate(t, b, "t")
 	if l.Identity().ID == first || l.LogEnd() != 0 {
 		t.Errorf("the recreated topic: id %x, end %d", l.Identity().ID, l.LogEnd())
 	}
 	if _, err := b.LogByID(first, 0); !hasCode(err, kerr.UnknownTopicID) {
 		t.Errorf("by the old id: %v", err)
 	}
-	b.mustProduce(t, l, 2)
-	if err := b.storage.Checkpoint(); err != nil {
+	mustProduce(t, b, l, 2)
+	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range mem.Files() {
@@ -189,17 +187,18 @@ func TestTopics(t *testing.T) {
 
 // A partition whose file is lost goes offline, and its status has the command to run. The other partitions keep
 // serving.
-func TestStoppedPartition(t *testing.T) {
-	t.Parallel()
+func TestStoppedPartition(t *testing.T) { simulate(t, testStoppedPartition) }
+
+func testStoppedPartition(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b, err := openBroker(t, mem)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
-	b.mustProduce(t, b.mustCreate(t, "bad"), 5)
-	b.mustProduce(t, b.mustCreate(t, "good"), 5)
-	b.mustClose(t)
+	failOnError(t, b.Register(t.Context()))
+	mustProduce(t, b, mustCreate(t, b, "bad"), 5)
+	mustProduce(t, b, mustCreate(t, b, "good"), 5)
+	b.Stop()
 	name := "data/topics/bad-0/" + segment.Log.Name(0)
 	if err := mem.Remove(name); err != nil {
 		t.Fatal(err)
@@ -207,7 +206,7 @@ func TestStoppedPartition(t *testing.T) {
 	if b, err = openBroker(t, mem); err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
+	failOnError(t, b.Register(t.Context()))
 	if _, err := b.Log("bad", 0); !hasCode(err, kerr.KafkaStorageError) {
 		t.Errorf("the damaged partition: %v", err)
 	}
@@ -215,7 +214,7 @@ func TestStoppedPartition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustProduce(t, good.Log, 1)
+	mustProduce(t, b, good.Log, 1)
 	for _, p := range b.Partitions() {
 		if stopped := p.Topic == "bad"; stopped != (p.OfflineReason != "") ||
 			(stopped && !strings.HasSuffix(p.Command, "/data")) {
@@ -225,9 +224,9 @@ func TestStoppedPartition(t *testing.T) {
 	if err := b.DeleteTopic(t.Context(), b.Image().Topics["bad"].ID); err != nil {
 		t.Errorf("deleting the topic of an offline partition: %v", err)
 	}
-	b.mustClose(t)
+	b.Stop()
 	b = startBroker(t, mem, nil) // the reopened node no longer has the deleted partition
-	b.mustProduce(t, b.mustCreate(t, "bad"), 1)
+	mustProduce(t, b, mustCreate(t, b, "bad"), 1)
 	if good, err := b.Log("good", 0); err != nil || good.HighWatermark() != 6 {
 		t.Errorf("the good partition, %v", err)
 	}
@@ -235,18 +234,19 @@ func TestStoppedPartition(t *testing.T) {
 
 // When only the disk reserve is free, produce requests are rejected while metadata can still change. Deleting a topic
 // makes them succeed again.
-func TestDiskReserve(t *testing.T) {
-	t.Parallel()
+func TestDiskReserve(t *testing.T) { simulate(t, testDiskReserve) }
+
+func testDiskReserve(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	mem.SetLimit(24 << 20)
 	b := startBroker(t, mem, mem, "chronik.disk.reserve.bytes=4194304", "chronik.tail.memory.bytes=1048576",
 		"chronik.journal.max.bytes=4194304")
-	l := b.mustCreate(t, "large")
+	l := mustCreate(t, b, "large")
 	fill := func() {
 		t.Helper()
 		var err error
 		for i := 0; err == nil; i++ {
-			if err = <-b.produce(t, l, 200_000); i > 1000 {
+			if err = <-produce(t, b, l, 200_000); i > 1000 {
 				t.Fatal("the disk is never full")
 			}
 		}
@@ -255,14 +255,14 @@ func TestDiskReserve(t *testing.T) {
 		}
 	}
 	fill()
-	other := b.mustCreate(t, "other")
-	small := <-b.produce(t, other, 10)
+	other := mustCreate(t, b, "other")
+	small := <-produce(t, b, other, 10)
 	for range 10 {
 		if small != nil {
 			break
 		}
 		fill() // a checkpoint had freed space
-		small = <-b.produce(t, other, 10)
+		small = <-produce(t, b, other, 10)
 	}
 	if !hasCode(small, kerr.KafkaStorageError) {
 		t.Errorf("a small record: %v", small)
@@ -270,10 +270,10 @@ func TestDiskReserve(t *testing.T) {
 	if err := b.DeleteTopic(t.Context(), l.Identity().ID); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.storage.Checkpoint(); err != nil {
+	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-b.produce(t, other, 10); err != nil {
+	if err := <-produce(t, b, other, 10); err != nil {
 		t.Errorf("after space was freed: %v", err)
 	}
 }

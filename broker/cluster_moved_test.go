@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"testing"
@@ -7,19 +7,20 @@ import (
 )
 
 // The nodes of a cluster find each other through chronik.peers after all their addresses have changed.
-func TestAllMoved(t *testing.T) {
-	t.Parallel()
+func TestAllMoved(t *testing.T) { simulate(t, testAllMoved) }
+
+func testAllMoved(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	cluster := m.nodes[1].ClusterID()
+	m.AwaitVoters(3)
+	cluster := m.Nodes[1].ClusterID()
 	disks := map[int32]*vfstest.Mem{}
 	for _, id := range []int32{1, 2, 3} {
-		disks[id] = m.powerOff(id)
+		disks[id] = m.PowerOff(id)
 	}
 	moved := reserveCluster(t, 1, 2, 3)
-	moved.start(disks)
-	if got := moved.nodes[2].ClusterID(); got != cluster {
+	moved.StartOn(disks)
+	if got := moved.Nodes[2].ClusterID(); got != cluster {
 		t.Errorf("cluster %s was %s", got, cluster)
 	}
-	moved.awaitThreeVoters()
+	moved.AwaitVoters(3)
 }

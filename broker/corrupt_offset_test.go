@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"bytes"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"chronik.dev/chronik/broker/brokertest"
+
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs/vfstest"
@@ -15,18 +17,19 @@ import (
 
 // Kafka's CRC does not cover the base offset of a batch. A flipped bit in that field must lead to an error, and never
 // to a wrong offset or a gap.
-func TestFlippedOffsets(t *testing.T) {
-	t.Parallel()
+func TestFlippedOffsets(t *testing.T) { simulate(t, testFlippedOffsets) }
+
+func testFlippedOffsets(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil)
-	l := b.mustCreate(t, "t")
+	l := mustCreate(t, b, "t")
 	const records = 12
 	for i := range records {
-		if err := <-b.produce(t, l, 100+i); err != nil {
+		if err := <-produce(t, b, l, 100+i); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := b.storage.Checkpoint(); err != nil {
+	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	const name = "data/topics/t-0/00000000000000000000.log"
@@ -56,19 +59,19 @@ func TestFlippedOffsets(t *testing.T) {
 			if err != nil {
 				continue // the corruption was detected at startup
 			}
-			n.mustRegister(t)
-			if got, err := n.readOffsets("t"); err == nil || strings.HasPrefix(err.Error(), "nothing at") {
+			failOnError(t, n.Register(t.Context()))
+			if got, err := readOffsets(n, "t"); err == nil || strings.HasPrefix(err.Error(), "nothing at") {
 				t.Errorf("batch %d, bit %d: served %v without reporting the corruption: %v", k, bit, got, err)
 			} else if fmt.Sprint(got) != fmt.Sprint([]int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}[:len(got)]) {
 				t.Errorf("batch %d, bit %d: served %v, then %v", k, bit, got, err)
 			}
-			_ = n.Close(t.Context()) // the log is corrupt, so the directory is not verified
+			n.PowerOff() // the log is corrupt, so the directory is not verified
 		}
 	}
 }
 
 // readOffsets returns the offsets of partition 0 of a topic, from its start to its end or to the first error.
-func (b *Broker) readOffsets(topic string) (offsets []int64, err error) {
+func readOffsets(b *brokertest.Node, topic string) (offsets []int64, err error) {
 	l, err := b.Log(topic, 0)
 	if err != nil {
 		return nil, err

@@ -1,12 +1,14 @@
-package broker
+package broker_test
 
 import (
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -41,75 +43,51 @@ func (l *logText) count(text string) int {
 // captureLog collects the logs of the nodes that start from now on.
 func (m *testCluster) captureLog() *logText {
 	l := &logText{}
-	m.log = slog.NewTextHandler(l, nil)
-	return l
-}
-
-// startLater starts a node in the background. The returned function waits for the end of its startup.
-func (m *testCluster) startLater(id int32, disk *vfstest.Mem) (wait func() error) {
-	var n *testNode
-	var err error
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		n, err = m.open(id, disk)
-	}()
-	m.t.Cleanup(func() {
-		if <-done; n != nil && m.nodes[id] != n {
-			n.stop()
-		}
-	})
-	return func() error {
-		<-done
-		m.nodes[id] = n
-		return err
+	for _, n := range m.Nodes {
+		n.Options.Logger = slog.New(slog.NewTextHandler(l, nil))
 	}
+	return l
 }
 
 // startFails starts a node that must be rejected with an error that contains text, and returns its disk.
 func (m *testCluster) startFails(id int32, disk *vfstest.Mem, text string) *vfstest.Mem {
 	m.t.Helper()
-	err := m.startLater(id, disk)()
+	err := m.StartLater(m.t.Context(), id, disk)()
 	if refusal := (*node.PermanentError)(nil); !errors.As(err, &refusal) || !strings.Contains(err.Error(), text) {
 		m.t.Fatalf("node %d started with error %v, want a refusal with %q", id, err, text)
 	}
-	return m.powerOff(id)
-}
-
-// volumeSnapshot returns a crash-consistent copy of a running node's disk.
-func (m *testCluster) volumeSnapshot(id int32) *vfstest.Mem {
-	return m.nodes[id].disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
+	return m.PowerOff(id)
 }
 
 // changeMetadata creates a topic and waits until all running nodes have it.
 func (m *testCluster) changeMetadata(via int32, topic string) {
 	m.t.Helper()
-	spec := []TopicSpec{{Name: topic, Partitions: 1, ReplicationFactor: int16(len(m.nodes))}}
-	if r := m.nodes[via].CreateTopics(m.t.Context(), spec, false)[0]; r.Err != nil {
+	spec := []TopicSpec{{Name: topic, Partitions: 1, ReplicationFactor: int16(len(m.Running()))}}
+	if r := m.Nodes[via].CreateTopics(m.t.Context(), spec, false)[0]; r.Err != nil {
 		m.t.Fatal(r.Err)
 	}
-	for _, n := range m.nodes {
-		m.await("the topic everywhere", func() bool { return n.Image().Topics[topic] != nil })
+	for _, n := range m.Running() {
+		m.Await("the topic everywhere", func() bool { return n.Image().Topics[topic] != nil })
 	}
 }
 
 // checkpointPositions makes every node store the current durable positions of the others.
 func (m *testCluster) checkpointPositions() {
 	m.t.Helper()
-	for _, n := range m.nodes {
-		reached := n.heartbeats.DurablePosition()
-		for _, other := range m.nodes {
-			m.await("the others to know the durable position", func() bool {
-				n.heartbeats.SendHeartbeats()
+	for _, n := range m.Running() {
+		reached := n.Heartbeats().DurablePosition()
+		for _, other := range m.Running() {
+			m.Await("the others to know the durable position", func() bool {
+				n.Heartbeats().SendHeartbeats()
 				return other == n ||
-					!other.heartbeats.Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{}).
+					!other.Heartbeats().Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{}).
 						IsBehind(
 							reached)
 			})
 		}
 	}
-	for _, n := range m.nodes {
-		if err := n.storage.Checkpoint(); err != nil {
+	for _, n := range m.Running() {
+		if err := n.Storage().Checkpoint(); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -117,90 +95,93 @@ func (m *testCluster) checkpointPositions() {
 
 // follower returns a node that does not lead the Raft quorum, and the one that does.
 func (m *testCluster) follower() (follower, leader int32) {
-	m.await("a leader", func() bool { leader = m.nodes[1].Controller(); return leader > 0 })
+	m.Await("a leader", func() bool { leader = m.Nodes[1].Controller(); return leader > 0 })
 	return leader%3 + 1, leader
 }
 
 // A node that is restored to just before its last acknowledgement rejoins, although only the Raft leader knows of that
 // acknowledgement. Its next restart is an ordinary one.
-func TestRestoredNodeRejoins(t *testing.T) {
-	t.Parallel()
+func TestRestoredNodeRejoins(t *testing.T) { simulate(t, testRestoredNodeRejoins) }
+
+func testRestoredNodeRejoins(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	id, leader := m.follower()
-	was, old := m.nodes[id].Identity(), m.volumeSnapshot(id)
+	was, old := m.Nodes[id].Identity(), m.Nodes[id].Snapshot()
 	m.changeMetadata(leader, "t")
-	m.produce("t")
-	m.powerOff(id)
-	for _, n := range m.nodes {
-		n.heartbeats.Positions().Reset(was.DirectoryID, controller.DurablePosition{LSN: 1 << 40})
+	m.Produce("t")
+	m.PowerOff(id)
+	for _, n := range m.Running() {
+		n.Heartbeats().Positions().Reset(was.DirectoryID, controller.DurablePosition{LSN: 1 << 40})
 	}
-	m.start(map[int32]*vfstest.Mem{id: old})
+	m.StartOn(map[int32]*vfstest.Mem{id: old})
 	// The restored replica is in the ISR before it has caught up. It only may not lead until then.
-	m.await("the restored replica to catch up", func() bool {
-		logs := m.nodes[id].logs.OpenLogs()
+	m.Await("the restored replica to catch up", func() bool {
+		logs := m.Nodes[id].Logs().OpenLogs()
 		return len(logs) > 0 && logs[0].HighWatermark() > 0
 	})
-	m.awaitInSync("t")
+	m.AwaitInSync("t")
 	m.awaitAllVoters()
-	now := m.nodes[id].Identity()
+	now := m.Nodes[id].Identity()
 	if now.MemberID == was.MemberID {
 		t.Error("the restored node votes under its old member ID")
 	}
-	m.await("the reset of the former durable position", func() bool {
-		m.nodes[id].heartbeats.SendHeartbeats()
-		for _, n := range m.nodes {
-			if n.heartbeats.Positions().Observe(was.DirectoryID, controller.DurablePosition{}).LSN == 1<<40 {
+	m.Await("the reset of the former durable position", func() bool {
+		m.Nodes[id].Heartbeats().SendHeartbeats()
+		for _, n := range m.Running() {
+			if n.Heartbeats().Positions().Observe(was.DirectoryID, controller.DurablePosition{}).LSN == 1<<40 {
 				return false
 			}
 		}
 		return true
 	})
-	m.start(map[int32]*vfstest.Mem{id: m.powerOff(id)})
-	if n := m.nodes[id]; n.Identity() != now || n.guard.IsRolledBack() {
+	m.StartOn(map[int32]*vfstest.Mem{id: m.PowerOff(id)})
+	if n := m.Nodes[id]; n.Identity() != now || n.Guard().IsRolledBack() {
 		t.Error("an ordinary restart was taken for another rollback")
 	}
 }
 
 // A peer that rejoins as a new member remembers what this process has reported to its predecessor. That is no sign of
 // a rollback here.
-func TestRejoinOfPeerIsNoRollback(t *testing.T) {
-	t.Parallel()
+func TestRejoinOfPeerIsNoRollback(t *testing.T) { simulate(t, testRejoinOfPeerIsNoRollback) }
+
+func testRejoinOfPeerIsNoRollback(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	m.start(map[int32]*vfstest.Mem{3: m.powerOff(3)})
+	m.AwaitVoters(3)
+	m.StartOn(map[int32]*vfstest.Mem{3: m.PowerOff(3)})
 	m.changeMetadata(1, "t")
-	m.produce("t")
+	m.Produce("t")
 	m.checkpointPositions()
-	disk, n := m.powerOff(2), m.nodes[3]
+	disk, n := m.PowerOff(2), m.Nodes[3]
 	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
 		t.Fatal(err)
 	}
-	m.start(map[int32]*vfstest.Mem{2: disk})
-	m.await("the new member probed", func() bool {
-		return n.guard.IsVerified(m.nodes[2].Identity().MemberID) || n.guard.IsRolledBack()
+	m.StartOn(map[int32]*vfstest.Mem{2: disk})
+	m.Await("the new member probed", func() bool {
+		return n.Guard().IsVerified(m.Nodes[2].Identity().MemberID) || n.Guard().IsRolledBack()
 	})
-	if n.guard.IsRolledBack() {
-		t.Errorf("the intact node takes itself for rolled back: %v", n.guard.Suspension())
+	if n.Guard().IsRolledBack() {
+		t.Errorf("the intact node takes itself for rolled back: %v", n.Guard().Suspension())
 	}
 }
 
 // A restored node that starts first does not form a majority with the one intact node that is up. It names `recover`
 // while it waits, and remembers the rollback across a restart.
-func TestRestoredNodeDoesNotVote(t *testing.T) {
-	t.Parallel()
+func TestRestoredNodeDoesNotVote(t *testing.T) { simulate(t, testRestoredNodeDoesNotVote) }
+
+func testRestoredNodeDoesNotVote(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	was, old := m.nodes[1].Identity(), m.volumeSnapshot(1)
+	m.AwaitVoters(3)
+	was, old := m.Nodes[1].Identity(), m.Nodes[1].Snapshot()
 	m.changeMetadata(2, "t")
 	m.checkpointPositions()
-	m.powerOff(1)
-	second, third := m.powerOff(2), m.powerOff(3)
+	m.PowerOff(1)
+	second, third := m.PowerOff(2), m.PowerOff(3)
 	log := m.captureLog()
-	first := m.startLater(1, old)
-	m.await("node 1 past its first probes", func() bool { return log.count("msg=recovered") > 0 })
-	intact := m.startLater(2, second)
-	m.await("the advice", func() bool {
+	first := m.StartLater(t.Context(), 1, old)
+	m.Await("node 1 past its first probes", func() bool { return log.count("msg=recovered") > 0 })
+	intact := m.StartLater(t.Context(), 2, second)
+	m.Await("the advice", func() bool {
 		return log.count("this node does not vote") > 0 && log.count("chronik doctor DIR DIR DIR") > 0
 	})
 	var marker datadir.Rollback
@@ -210,40 +191,39 @@ func TestRestoredNodeDoesNotVote(t *testing.T) {
 	if log.count("StateLeader") > 0 {
 		t.Error("a leader was elected with the vote of the restored node")
 	}
-	if err := errors.Join(m.startLater(3, third)(), intact(), first()); err != nil {
+	if err := errors.Join(m.StartLater(t.Context(), 3, third)(), intact(), first()); err != nil {
 		t.Fatal(err)
 	}
-	if n := m.nodes[1]; n.Identity().MemberID == was.MemberID || n.Image().Topics["t"] == nil {
+	if n := m.Nodes[1]; n.Identity().MemberID == was.MemberID || n.Image().Topics["t"] == nil {
 		t.Error("node 1 did not rejoin as a new member with the current metadata")
 	}
 }
 
 // A cluster whose volumes are restored from snapshots of three moments starts with the newest metadata.
 func TestStaggeredSnapshots(t *testing.T) {
-	skipLongScenario(t)
 	t.Parallel()
 	for name, order := range map[string][]int32{"oldest first": {1, 2, 3}, "newest first": {3, 2, 1}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			m := newCluster(t, 1, 2, 3)
-			m.awaitThreeVoters()
+			m.AwaitVoters(3)
 			snapshots := map[int32]*vfstest.Mem{}
 			for i, topic := range []string{"a", "b", "c"} {
 				m.changeMetadata(1, topic)
-				m.produce("a")
+				m.Produce("a")
 				m.checkpointPositions()
-				snapshots[int32(i+1)] = m.volumeSnapshot(int32(i + 1))
+				snapshots[int32(i+1)] = m.Nodes[int32(i+1)].Snapshot()
 			}
 			for id := range snapshots {
-				m.powerOff(id)
+				m.PowerOff(id)
 			}
 			log := m.captureLog()
-			one, two := m.startLater(order[0], snapshots[order[0]]), m.startLater(order[1], snapshots[order[1]])
-			m.await("the older node waiting", func() bool { return log.count("does not vote") > 0 })
-			if err := errors.Join(m.startLater(order[2], snapshots[order[2]])(), one(), two()); err != nil {
+			one, two := m.StartLater(t.Context(), order[0], snapshots[order[0]]), m.StartLater(t.Context(), order[1], snapshots[order[1]])
+			m.Await("the older node waiting", func() bool { return log.count("does not vote") > 0 })
+			if err := errors.Join(m.StartLater(t.Context(), order[2], snapshots[order[2]])(), one(), two()); err != nil {
 				t.Fatal(err)
 			}
-			for id, n := range m.nodes {
+			for _, n := range m.Running() {
+				id := n.NodeID()
 				if n.Image().Topics["c"] == nil {
 					t.Errorf("node %d lacks the topic that only the newest snapshot has", id)
 				}
@@ -251,7 +231,7 @@ func TestStaggeredSnapshots(t *testing.T) {
 					t.Errorf("node %d deletes by settings that may be outdated", id)
 				}
 			}
-			if at := m.produce("a"); at != 3 {
+			if at := m.Produce("a"); at != 3 {
 				t.Errorf("the next offset is %d, want 3", at)
 			}
 		})
@@ -259,38 +239,40 @@ func TestStaggeredSnapshots(t *testing.T) {
 }
 
 // A rollback that only Raft notices, as under a leader of the previous version, also ends in a rejoin.
-func TestRollbackNoticedByRaft(t *testing.T) {
-	t.Parallel()
+func TestRollbackNoticedByRaft(t *testing.T) { simulate(t, testRollbackNoticedByRaft) }
+
+func testRollbackNoticedByRaft(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	id, leader := m.follower()
-	n, was := m.nodes[id], m.nodes[id].Identity().MemberID
-	from := m.nodes[leader].Identity().MemberID
-	n.meta.Raft().Step(&raftpb.Message{
+	n, was := m.Nodes[id], m.Nodes[id].Identity().MemberID
+	from := m.Nodes[leader].Identity().MemberID
+	n.Meta().Raft().Step(&raftpb.Message{
 		Type: raftpb.MsgHeartbeat.Enum(), From: &from, To: &was, Commit: new(uint64(1 << 40)),
 	})
 	if <-n.Failed(); !errors.Is(n.Err(), node.ErrRestart) {
 		t.Fatalf("the node stopped with %v", n.Err())
 	}
-	m.start(map[int32]*vfstest.Mem{id: m.powerOff(id)})
-	if m.nodes[id].Identity().MemberID == was {
+	m.StartOn(map[int32]*vfstest.Mem{id: m.PowerOff(id)})
+	if m.Nodes[id].Identity().MemberID == was {
 		t.Error("the node votes under its old member ID")
 	}
 }
 
 // A directory without raft/ never bootstraps a cluster, even if all its peers are empty.
-func TestLostRaftNeverBootstraps(t *testing.T) {
-	t.Parallel()
+func TestLostRaftNeverBootstraps(t *testing.T) { simulate(t, testLostRaftNeverBootstraps) }
+
+func testLostRaftNeverBootstraps(t *testing.T) {
 	m := newCluster(t, 1, 2)
-	disk := m.powerOff(1)
-	m.powerOff(2)
+	disk := m.PowerOff(1)
+	m.PowerOff(2)
 	if err := vfs.RemoveAll(disk, "data/raft"); err != nil {
 		t.Fatal(err)
 	}
 	log := m.captureLog()
-	m.startLater(2, vfstest.NewMem(2))
-	m.startLater(1, disk)
-	m.await("both nodes waiting", func() bool { return log.count("not in the cluster yet") > 0 })
+	m.StartLater(t.Context(), 2, vfstest.NewMem(2))
+	m.StartLater(t.Context(), 1, disk)
+	m.Await("both nodes waiting", func() bool { return log.count("not in the cluster yet") > 0 })
 	if log.count("StateLeader") > 0 {
 		t.Error("a node bootstrapped a cluster")
 	}
@@ -299,41 +281,41 @@ func TestLostRaftNeverBootstraps(t *testing.T) {
 // A rollback of the WAL is registered also if it shows after the node has registered.
 func TestRollbackNoticedLate(t *testing.T) {
 	t.Parallel()
-	for name, reveal := range map[string]func(n, witness *testNode){
-		"by a peer that starts later": func(n, _ *testNode) {
-			n.guard.VerifyResponse(guard.ProbeResult{
+	for name, reveal := range map[string]func(n, witness *brokertest.Node){
+		"by a peer that starts later": func(n, _ *brokertest.Node) {
+			n.Guard().VerifyResponse(guard.ProbeResult{
 				Node: peer.Node{ID: 9, Member: 9}, BeatResponse: &peerpb.BeatResponse{HighestLsn: 1 << 40},
 			})
 		},
-		"after a revert of the running machine": func(n, witness *testNode) {
-			witness.heartbeats.Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{LSN: 1 << 40})
+		"after a revert of the running machine": func(n, witness *brokertest.Node) {
+			witness.Heartbeats().Positions().Observe(n.Identity().DirectoryID, controller.DurablePosition{LSN: 1 << 40})
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			m := newCluster(t, 1, 2, 3)
-			m.awaitThreeVoters()
+			m.AwaitVoters(3)
 			id, leader := m.follower()
-			n, witness := m.nodes[id], m.nodes[leader]
-			m.await("the witness probed", func() bool { return n.guard.IsVerified(witness.Identity().MemberID) })
+			n, witness := m.Nodes[id], m.Nodes[leader]
+			m.Await("the witness probed", func() bool { return n.Guard().IsVerified(witness.Identity().MemberID) })
 			epoch := n.Image().Brokers[id].Epoch
 			reveal(n, witness)
-			m.await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
-			if !n.guard.IsRolledBack() || n.Err() != nil {
-				t.Errorf("rolled back: %v, error: %v", n.guard.IsRolledBack(), n.Err())
+			m.Await("a new registration", func() bool { return witness.Image().Brokers[id].Epoch > epoch })
+			if !n.Guard().IsRolledBack() || n.Err() != nil {
+				t.Errorf("rolled back: %v, error: %v", n.Guard().IsRolledBack(), n.Err())
 			}
 		})
 	}
 }
 
 // Nodes that have lost raft/ and find each other first still join through the others.
-func TestRejoinAsksEveryPeer(t *testing.T) {
-	t.Parallel()
+func TestRejoinAsksEveryPeer(t *testing.T) { simulate(t, testRejoinAsksEveryPeer) }
+
+func testRejoinAsksEveryPeer(t *testing.T) {
 	m := newCluster(t, 1, 2, 3, 4, 5)
 	m.awaitAllVoters()
 	disks := map[int32]*vfstest.Mem{}
 	for id := int32(1); id <= 5; id++ {
-		disks[id] = m.powerOff(id)
+		disks[id] = m.PowerOff(id)
 	}
 	log := m.captureLog()
 	var waits []func() error
@@ -341,11 +323,11 @@ func TestRejoinAsksEveryPeer(t *testing.T) {
 		if err := vfs.RemoveAll(disks[id], "data/raft"); err != nil {
 			t.Fatal(err)
 		}
-		waits = append(waits, m.startLater(id, disks[id]))
+		waits = append(waits, m.StartLater(t.Context(), id, disks[id]))
 		delete(disks, id)
 	}
-	m.await("both joining", func() bool { return log.count("joins its cluster again") == 2 })
-	m.start(disks)
+	m.Await("both joining", func() bool { return log.count("joins its cluster again") == 2 })
+	m.StartOn(disks)
 	if err := errors.Join(waits[0](), waits[1]()); err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,10 @@
-package broker
+package broker_test
 
 import (
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,10 +19,11 @@ import (
 )
 
 // A request that found a partition in one leader epoch writes nothing once a newer one has begun.
-func TestFencedAppend(t *testing.T) {
-	t.Parallel()
+func TestFencedAppend(t *testing.T) { simulate(t, testFencedAppend) }
+
+func testFencedAppend(t *testing.T) {
 	b := startBroker(t, vfstest.NewMem(1), nil)
-	b.mustCreate(t, "t")
+	mustCreate(t, b, "t")
 	l, err := b.Log("t", 0)
 	if err != nil {
 		t.Fatal(err)
@@ -53,10 +56,11 @@ func TestFencedAppend(t *testing.T) {
 
 // A coordinator that loaded its groups in an older leader epoch rejects a commit with NOT_COORDINATOR. It then reloads
 // the groups, with the offsets that were committed before.
-func TestFencedGroups(t *testing.T) {
-	t.Parallel()
+func TestFencedGroups(t *testing.T) { simulate(t, testFencedGroups) }
+
+func testFencedGroups(t *testing.T) {
 	b := startBroker(t, vfstest.NewMem(1), nil, "offsets.topic.num.partitions=1")
-	b.mustCreate(t, "t")
+	mustCreate(t, b, "t")
 	if err := b.EnsureOffsetsTopic(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"context"
@@ -8,35 +8,37 @@ import (
 )
 
 // A leader that has lost the other nodes stops serving when its lease ends, and confirms no read.
-func TestIsolatedLeaderStopsServing(t *testing.T) {
-	t.Parallel()
+func TestIsolatedLeaderStopsServing(t *testing.T) { simulate(t, testIsolatedLeaderStopsServing) }
+
+func testIsolatedLeaderStopsServing(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	id := m.createReplicated("t")
-	n := m.nodes[id]
-	m.powerOff(id%3 + 1)
-	m.powerOff((id+1)%3 + 1)
+	n := m.Nodes[id]
+	m.PowerOff(id%3 + 1)
+	m.PowerOff((id+1)%3 + 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if n.ConfirmLeadership(ctx) == nil {
 		t.Error("a read was confirmed without a majority")
 	}
 	epoch := n.Image().Topics["t"].Partitions[0].LeaderEpoch
-	m.await("the partition no longer served", func() bool {
+	m.Await("the partition no longer served", func() bool {
 		_, err := n.Log("t", 0)
-		return err != nil && !n.coordinators.LeaderCheck("t")(0, epoch)
+		return err != nil && !n.Coordinators().LeaderCheck("t")(0, epoch)
 	})
 }
 
 // A controlled shutdown moves the leadership of partitions and of the Raft quorum while the node still runs.
-func TestLeaveMovesLeadership(t *testing.T) {
-	t.Parallel()
+func TestLeaveMovesLeadership(t *testing.T) { simulate(t, testLeaveMovesLeadership) }
+
+func testLeaveMovesLeadership(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	id := m.createReplicated("t")
-	n := m.nodes[id]
-	m.await("one node leading both", func() bool {
-		if controller := m.nodes[n.Controller()]; controller != nil {
+	n := m.Nodes[id]
+	m.Await("one node leading both", func() bool {
+		if controller := m.Nodes[n.Controller()]; controller != nil {
 			_ = controller.TransferLeadership(t.Context(), id) // repeated until it has worked
 		}
 		return n.Controller() == id
@@ -51,16 +53,17 @@ func TestLeaveMovesLeadership(t *testing.T) {
 }
 
 // A node that restarts without a majority logs whom it waits for.
-func TestWaitForMajorityIsLogged(t *testing.T) {
-	t.Parallel()
+func TestWaitForMajorityIsLogged(t *testing.T) { simulate(t, testWaitForMajorityIsLogged) }
+
+func testWaitForMajorityIsLogged(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	m.changeMetadata(1, "t")
-	one, two, _ := m.powerOff(1), m.powerOff(2), m.powerOff(3)
+	one, two, _ := m.PowerOff(1), m.PowerOff(2), m.PowerOff(3)
 	log := m.captureLog()
-	first := m.startLater(1, one)
-	m.await("the wait logged", func() bool { return log.count("no response from nodes 2 and 3") > 0 })
-	if err := errors.Join(m.startLater(2, two)(), first()); err != nil {
+	first := m.StartLater(t.Context(), 1, one)
+	m.Await("the wait logged", func() bool { return log.count("no response from nodes 2 and 3") > 0 })
+	if err := errors.Join(m.StartLater(t.Context(), 2, two)(), first()); err != nil {
 		t.Fatal(err)
 	}
 }

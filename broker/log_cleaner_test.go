@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"slices"
@@ -12,13 +12,14 @@ import (
 
 // TestMaxCompactionLag checks that max.compaction.lag.ms holds without a regular checkpoint: old values disappear in
 // the first round after the lag, and the tombstone of an idle topic in the first round after delete.retention.ms.
-func TestMaxCompactionLag(t *testing.T) {
-	t.Parallel()
+func TestMaxCompactionLag(t *testing.T) { simulate(t, testMaxCompactionLag) }
+
+func testMaxCompactionLag(t *testing.T) {
 	const hour = 3_600_000
 	b := startBroker(t, vfstest.NewMem(1), nil, "chronik.checkpoint.interval.ms=3600000", "log.cleanup.policy=compact",
 		"log.cleaner.backoff.ms=3600000", "log.cleaner.max.compaction.lag.ms=3600000",
 		"log.cleaner.delete.retention.ms=7200000")
-	l, began := b.mustCreate(t, "table"), time.Now().UnixMilli()-10*hour
+	l, began := mustCreate(t, b, "table"), time.Now().UnixMilli()-10*hour
 	put := func(at int64, key string, value []byte) {
 		builder, done := batch.NewBuilder(batch.None), make(chan error, 1)
 		builder.Append(began+at, []byte(key), value, nil)
@@ -34,10 +35,10 @@ func TestMaxCompactionLag(t *testing.T) {
 	}
 	round := func(at int64, wantCheckpoints uint64, want ...int64) {
 		t.Helper()
-		before := b.storage.CheckpointCount()
-		b.cleaner.CompactionRound(began+at, nil)
-		checkpoints := b.storage.CheckpointCount() - before
-		got, err := b.readOffsets("table")
+		before := b.Storage().CheckpointCount()
+		b.Cleaner().CompactionRound(began+at, nil)
+		checkpoints := b.Storage().CheckpointCount() - before
+		got, err := readOffsets(b, "table")
 		if err != nil || !slices.Equal(got, want) || checkpoints != wantCheckpoints {
 			t.Fatalf("after %d ms: offsets %v (%v) and %d checkpoints, want %v and %d", at, got, err, checkpoints, want,
 				wantCheckpoints)

@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"context"
@@ -10,24 +10,24 @@ import (
 )
 
 // TestInterruptedRejoin checks that a node that is stopped before it has joined again continues at its next startup.
-func TestInterruptedRejoin(t *testing.T) {
-	t.Parallel()
+func TestInterruptedRejoin(t *testing.T) { simulate(t, testInterruptedRejoin) }
+
+func testInterruptedRejoin(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 	disks := m.powerOffAll(map[int32]*vfstest.Mem{})
 	// Two nodes without Raft state find each other, but cannot join, because there is no active controller.
 	log := m.captureLog()
 	startup, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	m.startup = startup
 	waits := map[int32]func() error{}
 	for _, id := range []int32{1, 2} {
 		if err := vfs.RemoveAll(disks[id], "data/raft"); err != nil {
 			t.Fatal(err)
 		}
-		waits[id] = m.startLater(id, disks[id])
+		waits[id] = m.StartLater(startup, id, disks[id])
 	}
-	m.await("both joining", func() bool {
+	m.Await("both joining", func() bool {
 		return log.count("joins its cluster again") == 2 && log.count("not in the cluster yet") > 0
 	})
 	interrupt()
@@ -35,7 +35,7 @@ func TestInterruptedRejoin(t *testing.T) {
 		if wait() == nil {
 			t.Fatalf("node %d has joined without a controller", id)
 		}
-		if info, err := datadir.Inspect(m.powerOff(id), "data"); err != nil || !info.Identity.Rejoining {
+		if info, err := datadir.Inspect(m.PowerOff(id), "data"); err != nil || !info.Identity.Rejoining {
 			t.Errorf("node %d no longer knows that it must join again: %v", id, err)
 		}
 	}

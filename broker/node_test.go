@@ -1,136 +1,26 @@
-package broker
+package broker_test
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"chronik.dev/chronik/broker/cluster/serving"
-	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
-	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/test/testenv"
-	"chronik.dev/chronik/walinspect"
 )
-
-// smallWAL configures a WAL that is small enough for a test to fill.
-var smallWAL = []string{"chronik.journal.segment.bytes=65536", "chronik.journal.max.bytes=262144"}
-
-// noTrash makes a deletion permanent.
-const noTrash = "chronik.undelete.ms=0"
-
-// openBroker opens a single node on a disk, without registering it. pairs are KEY=VALUE settings.
-func openBroker(t testing.TB, fs vfs.FS, pairs ...string) (*Broker, error) {
-	t.Helper()
-	cfg := config.New()
-	for _, p := range append(slices.Clone(smallWAL), pairs...) {
-		if err := cfg.SetPair(p, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return Open(t.Context(), Options{
-		DataDir: "data", Config: cfg, FS: fs, Logger: slog.New(slog.DiscardHandler), Version: "test", OpenFiles: 4,
-	})
-}
-
-// startBroker opens and registers a single node on fs, which wraps mem or is nil for mem itself. When the test ends, it
-// shuts the node down and verifies mem.
-func startBroker(t testing.TB, mem *vfstest.Mem, fs vfs.FS, pairs ...string) *Broker {
-	t.Helper()
-	if fs == nil {
-		fs = mem
-	}
-	b, err := openBroker(t, fs, pairs...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(t.Context()); err != nil {
-			t.Errorf("close: %v", err)
-		}
-		verifyDisk(t, mem)
-	})
-	b.mustRegister(t)
-	return b
-}
-
-// mustRegister makes the node ready.
-func (b *Broker) mustRegister(t testing.TB) {
-	t.Helper()
-	if err := b.SetListeners(t.Context(),
-		[]metadata.Endpoint{{Name: "PLAINTEXT", Host: "localhost", Port: 9092}}); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// verifyDisk fails the test for every problem that `wal verify --deep` finds.
-func verifyDisk(t testing.TB, mem *vfstest.Mem) {
-	t.Helper()
-	target, err := walinspect.Open(walinspect.Options{FS: mem, Path: "data"})
-	if err == nil {
-		_, err = target.Verify(walinspect.Deep, func(f *finding.Finding) error {
-			if f.Verdict != finding.Notice {
-				t.Errorf("verify: %+v", *f)
-			}
-			return nil
-		})
-	}
-	if err != nil {
-		t.Errorf("verify: %v", err)
-	}
-}
-
-// mustCreate creates a topic with one partition and returns its log.
-func (b *Broker) mustCreate(t testing.TB, name string) *partition.Log {
-	t.Helper()
-	r := b.CreateTopics(t.Context(), []TopicSpec{{Name: name, Partitions: 1, ReplicationFactor: -1}}, false)[0]
-	if r.Err != nil {
-		t.Fatal(r.Err)
-	}
-	l, err := b.Log(name, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l.Log
-}
-
-// produce starts to append a record of size bytes. The channel receives the result.
-func (b *Broker) produce(t testing.TB, l *partition.Log, size int) <-chan error {
-	t.Helper()
-	raw := recordBatch(t, size)
-	done := make(chan error, 1)
-	go b.Append(serving.LeaderLog{Log: l, Epoch: l.LeaderEpoch()}, raw, AppendOptions{},
-		func(_ partition.Appended, err error) {
-			done <- err
-		})
-	return done
-}
-
-// recordBatch returns a produce payload with one record of size bytes.
-func recordBatch(t testing.TB, size int) []byte {
-	t.Helper()
-	builder := batch.NewBuilder(batch.None)
-	builder.Append(time.Now().UnixMilli(), nil, make([]byte, size), nil)
-	raw, err := builder.Bytes(0, 0, -1, -1, -1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return raw
-}
 
 // stalledSyncFS is a disk on which SyncFS, and so a checkpoint, blocks from when hang is set until gate is closed.
 type stalledSyncFS struct {
@@ -147,21 +37,22 @@ func (s *stalledSyncFS) SyncFS(name string) error {
 }
 
 // When the WAL is at its size limit and no checkpoint frees space, a shutdown does not wait for the blocked producers.
-func TestDrainAtCap(t *testing.T) {
-	t.Parallel()
+func TestDrainAtCap(t *testing.T) { simulate(t, testDrainAtCap) }
+
+func testDrainAtCap(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := &stalledSyncFS{FS: mem, gate: make(chan struct{})}
 	b := startBroker(t, mem, disk)
-	l := b.mustCreate(t, "t")
+	l := mustCreate(t, b, "t")
 	disk.hang.Store(true)
-	for !b.storage.WAL().Full() {
-		if err := <-b.produce(t, l, 10_000); err != nil {
+	for !b.Storage().WAL().Full() {
+		if err := <-produce(t, b, l, 10_000); err != nil {
 			t.Fatal(err)
 		}
 	}
-	waiting := b.produce(t, l, 10)
+	waiting := produce(t, b, l, 10)
 	b.Drain()
-	later := b.produce(t, l, 10)
+	later := produce(t, b, l, 10)
 	for _, done := range []<-chan error{waiting, later} {
 		var rejected *node.Error
 		if err := <-done; !errors.As(err, &rejected) || rejected.Code != kerr.RequestTimedOut.Code ||
@@ -169,7 +60,7 @@ func TestDrainAtCap(t *testing.T) {
 			t.Errorf("append to a full WAL of a draining node: %v", err)
 		}
 	}
-	if err := b.storage.WaitForWALSpace(); err == nil {
+	if err := b.Storage().WaitForWALSpace(); err == nil {
 		t.Error("an offset commit is admitted to the full WAL")
 	}
 	if b.Health().Ready {
@@ -195,26 +86,27 @@ func (s *noDescriptorFS) SyncFS(name string) error {
 
 // A checkpoint that gets no file descriptor is retried. Until then the WAL keeps everything, and the node keeps
 // serving.
-func TestCheckpointWithoutDescriptor(t *testing.T) {
-	t.Parallel()
+func TestCheckpointWithoutDescriptor(t *testing.T) { simulate(t, testCheckpointWithoutDescriptor) }
+
+func testCheckpointWithoutDescriptor(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := &noDescriptorFS{FS: mem}
 	b := startBroker(t, mem, disk, "chronik.checkpoint.bytes=65536", "chronik.journal.max.bytes=1048576")
-	l := b.mustCreate(t, "t")
+	l := mustCreate(t, b, "t")
 	disk.short.Store(true)
 	const put = 20
 	for range put {
-		if err := <-b.produce(t, l, 10_000); err != nil {
+		if err := <-produce(t, b, l, 10_000); err != nil {
 			t.Fatal(err)
 		}
 	}
 	testenv.Eventually(t, "a failed checkpoint", func() bool { return disk.failures.Load() > 0 })
-	before, killed := b.storage.CheckpointCount(), mem.Kill()
+	before, killed := b.Storage().CheckpointCount(), mem.Kill()
 	if b.Err() != nil {
 		t.Fatal(b.Err())
 	}
 	disk.short.Store(false)
-	testenv.Eventually(t, "the retry", func() bool { return b.storage.CheckpointCount() != before })
+	testenv.Eventually(t, "the retry", func() bool { return b.Storage().CheckpointCount() != before })
 	again := startBroker(t, killed, killed)
 	if l, err := again.Log("t", 0); err != nil || l.LogEnd() < put {
 		t.Errorf("after a kill the log of %d records ends early, %v", put, err)
@@ -223,16 +115,17 @@ func TestCheckpointWithoutDescriptor(t *testing.T) {
 
 // A node whose data directory is moved away stops, instead of acknowledging records that no restart would find. It
 // starts again when the directory is back.
-func TestVanishedDirectory(t *testing.T) {
-	t.Parallel()
+func TestVanishedDirectory(t *testing.T) { simulate(t, testVanishedDirectory) }
+
+func testVanishedDirectory(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b, err := openBroker(t, mem)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
-	l := b.mustCreate(t, "t")
-	if err := <-b.produce(t, l, 10); err != nil {
+	failOnError(t, b.Register(t.Context()))
+	l := mustCreate(t, b, "t")
+	if err := <-produce(t, b, l, 10); err != nil {
 		t.Fatal(err)
 	}
 	if err := mem.Rename("data", "elsewhere"); err != nil {
@@ -242,7 +135,7 @@ func TestVanishedDirectory(t *testing.T) {
 	if h := b.Health(); h.Live || !strings.Contains(b.Err().Error(), "data/wal") {
 		t.Errorf("%v, %+v", b.Err(), h)
 	}
-	if err := errors.Join(b.Close(t.Context()), mem.Rename("elsewhere", "data")); err != nil {
+	if err := errors.Join(b.Shutdown(), mem.Rename("elsewhere", "data")); err != nil {
 		t.Fatal(err)
 	}
 	b = startBroker(t, mem, mem)
@@ -252,8 +145,9 @@ func TestVanishedDirectory(t *testing.T) {
 }
 
 // A partition whose files could not be created leaves nothing on disk, and is created by the next retry.
-func TestPartitionWithoutDescriptor(t *testing.T) {
-	t.Parallel()
+func TestPartitionWithoutDescriptor(t *testing.T) { simulate(t, testPartitionWithoutDescriptor) }
+
+func testPartitionWithoutDescriptor(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := vfstest.NewFaulty(mem)
 	b := startBroker(t, mem, disk)
@@ -264,20 +158,21 @@ func TestPartitionWithoutDescriptor(t *testing.T) {
 		if r.Err == nil {
 			t.Fatalf("%s: the topic was created despite the fault", file)
 		}
-		b.cleaner.RetentionRound(time.Now().UnixMilli())
+		b.Cleaner().RetentionRound(time.Now().UnixMilli())
 		l, err := b.Log(name, 1)
 		if err != nil {
 			t.Fatalf("%s: after a round of maintenance: %v", file, err)
 		}
-		if err := <-b.produce(t, l.Log, 10); err != nil {
+		if err := <-produce(t, b, l.Log, 10); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // The files of 50 partitions share four descriptors, before and after a restart.
-func TestManyPartitions(t *testing.T) {
-	t.Parallel()
+func TestManyPartitions(t *testing.T) { simulate(t, testManyPartitions) }
+
+func testManyPartitions(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	const n = 50
 	b := startBroker(t, mem, nil)
@@ -285,14 +180,14 @@ func TestManyPartitions(t *testing.T) {
 		false)[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	round := func(b *Broker, want int64) {
+	round := func(b *brokertest.Node, want int64) {
 		t.Helper()
 		for i := range int32(n) {
 			l, err := b.Log("t", i)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := <-b.produce(t, l.Log, 100); err != nil {
+			if err := <-produce(t, b, l.Log, 100); err != nil {
 				t.Fatal(err)
 			}
 			if err := l.Flush(); err != nil {
@@ -302,7 +197,7 @@ func TestManyPartitions(t *testing.T) {
 				len(data) == 0 || l.LogEnd() != want {
 				t.Fatalf("partition %d of %d records: %d bytes, %v", i, l.LogEnd(), len(data), err)
 			}
-			if open := b.storage.LogEnv().FS.(*vfs.DescriptorPool).OpenCount(); open > 4 {
+			if open := b.Storage().LogEnv().FS.(*vfs.DescriptorPool).OpenCount(); open > 4 {
 				t.Fatalf("%d descriptors", open)
 			}
 		}

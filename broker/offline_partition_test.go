@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"log/slog"
@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -25,16 +28,14 @@ func diskWithHalvedLog(t *testing.T) *vfstest.Mem {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
-	l := b.mustCreate(t, "t")
+	failOnError(t, b.Register(t.Context()))
+	l := mustCreate(t, b, "t")
 	for range 5 {
-		if err := <-b.produce(t, l, 1000); err != nil {
+		if err := <-produce(t, b, l, 1000); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	b.Stop()
 	const file = "data/topics/t-0/00000000000000000000.log"
 	content, err := mem.Bytes(file)
 	if err != nil {
@@ -48,14 +49,15 @@ func diskWithHalvedLog(t *testing.T) *vfstest.Mem {
 
 // An offline partition of a deleted topic is dropped like any other. Its name is free at once and its disk space after
 // the next checkpoint, even if the node is killed in between.
-func TestDeleteStopped(t *testing.T) {
-	t.Parallel()
+func TestDeleteStopped(t *testing.T) { simulate(t, testDeleteStopped) }
+
+func testDeleteStopped(t *testing.T) {
 	mem := diskWithHalvedLog(t)
 	b, err := openBroker(t, mem)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
+	failOnError(t, b.Register(t.Context()))
 	if h := b.Health(); !h.Ready || len(h.Unserved) != 1 || !strings.HasPrefix(h.Unserved[0], "t-0 is offline: ") {
 		t.Errorf("%+v", h)
 	}
@@ -66,13 +68,13 @@ func TestDeleteStopped(t *testing.T) {
 		t.Errorf("the deleted partition is still listed: %v", h.Unserved)
 	}
 	killed := mem.Kill()
-	l := b.mustCreate(t, "t")
-	if err := <-b.produce(t, l, 10); err != nil || l.HighWatermark() != 1 {
+	l := mustCreate(t, b, "t")
+	if err := <-produce(t, b, l, 10); err != nil || l.HighWatermark() != 1 {
 		t.Errorf("a topic of the same name: %v, %d records", err, l.HighWatermark())
 	}
-	empty := func(b *Broker, mem *vfstest.Mem) {
+	empty := func(b *brokertest.Node, mem *vfstest.Mem) {
 		t.Helper()
-		if err := b.storage.Checkpoint(); err != nil {
+		if err := b.Storage().Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
 		if slices.ContainsFunc(mem.Files(), func(name string) bool {
@@ -80,7 +82,7 @@ func TestDeleteStopped(t *testing.T) {
 		}) {
 			t.Errorf("left on the disk: %v", mem.Files())
 		}
-		if err := b.Close(t.Context()); err != nil {
+		if err := b.Shutdown(); err != nil {
 			t.Error(err)
 		}
 		verifyDisk(t, mem)
@@ -90,19 +92,20 @@ func TestDeleteStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again.mustRegister(t)
-	if len(again.OfflinePartitions()) > 0 || len(again.logs.OpenLogs()) > 0 {
-		t.Errorf("after a kill: %+v, %d logs", again.OfflinePartitions(), len(again.logs.OpenLogs()))
+	failOnError(t, again.Register(t.Context()))
+	if len(again.OfflinePartitions()) > 0 || len(again.Logs().OpenLogs()) > 0 {
+		t.Errorf("after a kill: %+v, %d logs", again.OfflinePartitions(), len(again.Logs().OpenLogs()))
 	}
 	empty(again, killed)
 }
 
 // The disk space of a deleted partition is freed after a second, without waiting for chronik.checkpoint.interval.ms.
-func TestRoomComesBackSoon(t *testing.T) {
-	t.Parallel()
+func TestRoomComesBackSoon(t *testing.T) { simulate(t, testRoomComesBackSoon) }
+
+func testRoomComesBackSoon(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil, noTrash)
-	if err := <-b.produce(t, b.mustCreate(t, "t"), 1000); err != nil {
+	if err := <-produce(t, b, mustCreate(t, b, "t"), 1000); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.DeleteTopic(t.Context(), b.Image().Topics["t"].ID); err != nil {
@@ -125,8 +128,9 @@ func fillDisk(t *testing.T, mem *vfstest.Mem) {
 }
 
 // A node whose disk is filled by other processes reports that before any client writes.
-func TestFullWithoutWrites(t *testing.T) {
-	t.Parallel()
+func TestFullWithoutWrites(t *testing.T) { simulate(t, testFullWithoutWrites) }
+
+func testFullWithoutWrites(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil)
 	fillDisk(t, mem)
@@ -139,8 +143,9 @@ func TestFullWithoutWrites(t *testing.T) {
 
 // If a partition cannot be created, the request that creates its topic fails and Health reports it. Other topics are
 // not affected.
-func TestOneTopicCannotOpen(t *testing.T) {
-	t.Parallel()
+func TestOneTopicCannotOpen(t *testing.T) { simulate(t, testOneTopicCannotOpen) }
+
+func testOneTopicCannotOpen(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := vfstest.NewFaulty(mem)
 	b := startBroker(t, mem, disk)
@@ -149,8 +154,8 @@ func TestOneTopicCannotOpen(t *testing.T) {
 		false)[0]; !hasCode(r.Err, kerr.KafkaStorageError) {
 		t.Errorf("the topic itself: %v", r.Err)
 	}
-	good := b.mustCreate(t, "good")
-	if err := <-b.produce(t, good, 10); err != nil {
+	good := mustCreate(t, b, "good")
+	if err := <-produce(t, b, good, 10); err != nil {
 		t.Error(err)
 	}
 	if h := b.Health(); !h.Ready || len(h.Unserved) != 1 ||
@@ -161,18 +166,19 @@ func TestOneTopicCannotOpen(t *testing.T) {
 		t.Errorf("a produce request gets %v", err)
 	}
 	disk.Clear()
-	b.cleaner.RetentionRound(time.Now().UnixMilli())
+	b.Cleaner().RetentionRound(time.Now().UnixMilli())
 	if _, err := b.Log("bad", 0); err != nil || len(b.Health().Unserved) > 0 {
 		t.Errorf("with the fault gone: %v, %+v", err, b.Health())
 	}
 }
 
 // The active controller logs once when a partition loses its leader, and once when it has one again.
-func TestLeaderlessIsLogged(t *testing.T) {
-	t.Parallel()
+func TestLeaderlessIsLogged(t *testing.T) { simulate(t, testLeaderlessIsLogged) }
+
+func testLeaderlessIsLogged(t *testing.T) {
 	var text strings.Builder
 	b := startBroker(t, vfstest.NewMem(1), nil)
-	r := &reconciler.Reconciler{Env: &node.Env{Logger: slog.New(slog.NewTextHandler(&text, nil))}, Meta: b.meta}
+	r := &reconciler.Reconciler{Env: &node.Env{Logger: slog.New(slog.NewTextHandler(&text, nil))}, Meta: b.Meta()}
 	image := func(leaders ...int32) *metadata.Image {
 		topic := &metadata.Topic{Name: "t"}
 		for _, l := range leaders {
@@ -197,8 +203,9 @@ func TestLeaderlessIsLogged(t *testing.T) {
 
 // A partition that could not be created on a full disk is created as soon as there is space, before the next retention
 // round.
-func TestRoomForNewPartitions(t *testing.T) {
-	t.Parallel()
+func TestRoomForNewPartitions(t *testing.T) { simulate(t, testRoomForNewPartitions) }
+
+func testRoomForNewPartitions(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := vfstest.NewFaulty(mem)
 	b := startBroker(t, mem, disk)

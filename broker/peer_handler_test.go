@@ -1,10 +1,12 @@
-package broker
+package broker_test
 
 import (
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
+
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
@@ -16,23 +18,24 @@ import (
 
 // A node of another cluster, or one that was removed from this one, cannot change metadata, follow a partition or vote,
 // through any node. A removed node can join again as a new member.
-func TestStrangers(t *testing.T) {
-	t.Parallel()
+func TestStrangers(t *testing.T) { simulate(t, testStrangers) }
+
+func testStrangers(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	m.await("node 3 to apply metadata", func() bool { return m.nodes[3].meta.LocalNode().Applied > 0 })
-	removed := m.nodes[3].meta.LocalNode()
-	disk := m.powerOff(3)
-	m.await("the removal of node 3", func() bool {
+	m.AwaitVoters(3)
+	m.Await("node 3 to apply metadata", func() bool { return m.Nodes[3].Meta().LocalNode().Applied > 0 })
+	removed := m.Nodes[3].Meta().LocalNode()
+	disk := m.PowerOff(3)
+	m.Await("the removal of node 3", func() bool {
 		// Rejected until the node is fenced.
-		_, _ = m.nodes[1].meta.Commit(t.Context(), &metapb.UnregisterBroker{NodeId: 3})
-		for _, n := range m.nodes {
-			if node.IsQuorumMember(n.meta.RaftStatus().ConfState, removed.Member) ||
-				n.meta.RaftStatus().Applied < removed.Applied {
+		_, _ = m.Nodes[1].Meta().Commit(t.Context(), &metapb.UnregisterBroker{NodeId: 3})
+		for _, n := range m.Running() {
+			if node.IsQuorumMember(n.Raft().ConfState, removed.Member) ||
+				n.Raft().Applied < removed.Applied {
 				return false
 			}
 		}
-		return m.nodes[1].Image().Brokers[3] == nil
+		return m.Nodes[1].Image().Brokers[3] == nil
 	})
 
 	command, err := metadata.NewProposer([16]byte{9}).Encode(time.Now().UnixMilli(),
@@ -40,7 +43,7 @@ func TestStrangers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ids := m.nodes[1].Image().NextProducerID
+	ids := m.Nodes[1].Image().NextProducerID
 	other := removed
 	other.ClusterID = "another"
 	for _, c := range []struct {
@@ -48,11 +51,11 @@ func TestStrangers(t *testing.T) {
 		want string
 	}{{removed, "was removed from cluster " + removed.ClusterID}, {other, "to cluster another"}} {
 		network := peer.NewNetwork(peer.NetworkOptions{
-			Self: func() peer.Node { return c.self }, Logger: slog.New(slog.DiscardHandler),
+			Self: func() peer.Node { return c.self }, Logger: slog.New(slog.DiscardHandler), Dial: brokertest.Dial,
 		})
 		t.Cleanup(network.Close)
-		for _, n := range m.nodes {
-			to := n.meta.LocalNode()
+		for _, n := range m.Running() {
+			to := n.Meta().LocalNode()
 			network.AddNode(to)
 			_, proposed := network.Propose(t.Context(), to.Member, command)
 			_, streams := network.OpenReplicaStream(t.Context(), to.ID)
@@ -62,21 +65,21 @@ func TestStrangers(t *testing.T) {
 				"Propose": proposed, "Replicas": streams, "Enlist": enlists, "Mark": marks,
 			} {
 				if err == nil || !strings.Contains(err.Error(), c.want) {
-					t.Errorf("%s at node %d: %v, want %q", what, n.env.NodeID, err, c.want)
+					t.Errorf("%s at node %d: %v, want %q", what, n.NodeID(), err, c.want)
 				}
 			}
 			if network.Connected(to.Member) {
-				t.Errorf("node %d accepts its Raft messages", n.env.NodeID)
+				t.Errorf("node %d accepts its Raft messages", n.NodeID())
 			}
 		}
 	}
-	if now := m.nodes[1].Image().NextProducerID; now != ids {
+	if now := m.Nodes[1].Image().NextProducerID; now != ids {
 		t.Errorf("a command of a non-member was applied: producer IDs begin at %d, not %d", now, ids)
 	}
 
-	m.start(map[int32]*vfstest.Mem{3: disk})
-	if id := m.nodes[3].Identity(); id.MemberID == removed.Member {
+	m.StartOn(map[int32]*vfstest.Mem{3: disk})
+	if id := m.Nodes[3].Identity(); id.MemberID == removed.Member {
 		t.Error("it takes part as the member that was removed")
 	}
-	m.awaitThreeVoters()
+	m.AwaitVoters(3)
 }

@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"errors"
@@ -20,13 +20,13 @@ func killedWithRecords(t *testing.T) (*vfstest.Mem, map[string][]int64) {
 	b := startBroker(t, mem, nil)
 	want := map[string][]int64{}
 	for _, topic := range []string{"a", "b"} {
-		l := b.mustCreate(t, topic)
+		l := mustCreate(t, b, topic)
 		for i := range 20 {
-			if err := <-b.produce(t, l, 100+i*40); err != nil {
+			if err := <-produce(t, b, l, 100+i*40); err != nil {
 				t.Fatal(err)
 			}
 			if i == 7 {
-				if err := b.storage.Checkpoint(); err != nil {
+				if err := b.Storage().Checkpoint(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -39,8 +39,9 @@ func killedWithRecords(t *testing.T) (*vfstest.Mem, map[string][]int64) {
 // TestReadFaults restarts a killed node repeatedly, and makes a different read of its disk fail each time. A read error
 // is not corruption. The node must start with every record, or take the unreadable partition offline, or fail with the
 // I/O error and start the next time.
-func TestReadFaults(t *testing.T) {
-	t.Parallel()
+func TestReadFaults(t *testing.T) { simulate(t, testReadFaults) }
+
+func testReadFaults(t *testing.T) {
 	killed, want := killedWithRecords(t)
 	probe := vfstest.NewFaulty(killed.Kill())
 	n, err := openBroker(t, probe)
@@ -48,7 +49,7 @@ func TestReadFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	total := probe.Count(vfstest.OpRead)
-	if err := n.Close(t.Context()); err != nil {
+	if err := n.Shutdown(); err != nil {
 		t.Fatal(err)
 	}
 	stride := 1
@@ -76,9 +77,9 @@ func TestReadFaults(t *testing.T) {
 				started++
 				faulty.Clear()
 			}
-			n.mustRegister(t)
+			failOnError(t, n.Register(t.Context()))
 			// the reason names the I/O error, and the records stay on disk for a repair plan
-			if offline := n.logs.OfflineEntries(); len(offline) > 0 {
+			if offline := n.Logs().OfflineEntries(); len(offline) > 0 {
 				stopped++
 				for _, entry := range offline {
 					why := entry.Reason
@@ -86,17 +87,17 @@ func TestReadFaults(t *testing.T) {
 						t.Errorf("read %d fails %d times: stopped: %s", skip, times, why)
 					}
 				}
-				if err := n.Close(t.Context()); err != nil {
+				if err := n.Shutdown(); err != nil {
 					t.Errorf("read %d fails %d times: close: %v", skip, times, err)
 				}
 				continue
 			}
 			for topic, offsets := range want {
-				if got, err := n.readOffsets(topic); err != nil || fmt.Sprint(got) != fmt.Sprint(offsets) {
+				if got, err := readOffsets(n, topic); err != nil || fmt.Sprint(got) != fmt.Sprint(offsets) {
 					t.Errorf("read %d fails %d times: %s holds %v, want %v, %v", skip, times, topic, got, offsets, err)
 				}
 			}
-			if err := n.Close(t.Context()); err != nil {
+			if err := n.Shutdown(); err != nil {
 				t.Errorf("read %d fails %d times: close: %v", skip, times, err)
 			}
 			verifyDisk(t, disk)
@@ -111,14 +112,13 @@ func TestReadFaults(t *testing.T) {
 
 // TestDenied starts a node without permission to read one kind of file at a time. The error must not blame the disk,
 // because replacing it would not help.
-func TestDenied(t *testing.T) {
-	t.Parallel()
+func TestDenied(t *testing.T) { simulate(t, testDenied) }
+
+func testDenied(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil)
-	b.mustCreate(t, "orders")
-	if err := b.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	mustCreate(t, b, "orders")
+	b.Stop()
 	for _, name := range []string{"wal/manifest", "wal/checkpoint", ".wal", "raft/hardstate", ".snap"} {
 		faulty := vfstest.NewFaulty(mem.Kill())
 		faulty.Inject(vfstest.Fault{Op: vfstest.OpOpen, Match: name, Times: -1, Err: fs.ErrPermission})
@@ -126,7 +126,7 @@ func TestDenied(t *testing.T) {
 		if err == nil {
 			t.Errorf("%s may not be read, and the node starts", name)
 			faulty.Clear()
-			_ = n.Close(t.Context())
+			n.PowerOff()
 		} else if !errors.Is(err, fs.ErrPermission) || strings.Contains(err.Error(), "disk") {
 			t.Errorf("%s may not be read: %v", name, err)
 		}

@@ -1,10 +1,13 @@
-package broker
+package broker_test
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs/vfstest"
@@ -14,10 +17,10 @@ import (
 const widePartitions = 40
 
 // createWide creates a topic with so many partitions that the last one gets its files later, and returns that one.
-func (b *Broker) createWide(t *testing.T) *partition.Log {
+func createWide(t *testing.T, b *brokertest.Node) *partition.Log {
 	t.Helper()
 	spec := TopicSpec{Name: "t", Partitions: widePartitions, ReplicationFactor: 1}
-	if err := b.createTopic(t.Context(), spec); err != nil {
+	if err := tryCreate(t, b, spec); err != nil {
 		t.Fatal(err)
 	}
 	l, err := b.Log("t", widePartitions-1)
@@ -27,14 +30,15 @@ func (b *Broker) createWide(t *testing.T) *partition.Log {
 	return l.Log
 }
 
-func TestCrashBeforeFilesExist(t *testing.T) {
-	t.Parallel()
+func TestCrashBeforeFilesExist(t *testing.T) { simulate(t, testCrashBeforeFilesExist) }
+
+func testCrashBeforeFilesExist(t *testing.T) {
 	for _, settings := range [][]string{nil, {noTrash}} {
 		mem := vfstest.NewMem(1)
 		b := startBroker(t, mem, mem, settings...)
-		b.mustProduce(t, b.createWide(t), 2)
-		b.mustDelete(t, "t")
-		b.mustProduce(t, b.createWide(t), 3)
+		mustProduce(t, b, createWide(t, b), 2)
+		mustDelete(t, b, "t")
+		mustProduce(t, b, createWide(t, b), 3)
 		var disks []*vfstest.Mem
 		for seed := range uint64(5) {
 			disks = append(disks, mem.CrashClone(rand.New(rand.NewPCG(seed, 0))))
@@ -49,10 +53,13 @@ func TestCrashBeforeFilesExist(t *testing.T) {
 }
 
 func TestDeferredFilesDoNotWaitForACheckpoint(t *testing.T) {
-	t.Parallel()
+	simulate(t, testDeferredFilesDoNotWaitForACheckpoint)
+}
+
+func testDeferredFilesDoNotWaitForACheckpoint(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, mem, "chronik.checkpoint.interval.ms=3600000", "chronik.journal.max.bytes=16777216")
-	b.createWide(t)
+	createWide(t, b)
 	testenv.Eventually(t, "the files of the last partition", func() bool {
 		_, err := mem.Stat(fmt.Sprintf("data/topics/t-%d/%020d.log", widePartitions-1, 0))
 		return err == nil
@@ -60,54 +67,55 @@ func TestDeferredFilesDoNotWaitForACheckpoint(t *testing.T) {
 }
 
 func TestNewTopicLeavesOtherReplicasIdle(t *testing.T) {
+	simulate(t, testNewTopicLeavesOtherReplicasIdle)
+}
+
+func testNewTopicLeavesOtherReplicasIdle(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	n := m.nodes[1]
+	m.AwaitVoters(3)
+	n := m.Nodes[1]
 	create := func(name string) {
-		if err := n.createTopic(t.Context(), TopicSpec{Name: name, Partitions: 1, ReplicationFactor: 3}); err != nil {
+		if err := tryCreate(t, n, TopicSpec{Name: name, Partitions: 1, ReplicationFactor: 3}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	create("idle")
-	m.produce("idle")
-	// The attempt is repeated, because a slow machine may cause an election, which activates every replica.
-	attempts := 0
-	m.await("a creation that activates only its own replica", func() bool {
-		m.await("idle replicas", func() bool { return len(n.replication.Manager().ActiveStates()) == 0 })
-		attempts++
-		name := fmt.Sprint("new", attempts)
-		create(name)
-		active := n.replication.Manager().ActiveStates()
-		m.produce(name)
-		return len(active) == 1 && active[0].TopicID == n.Image().Topics[name].ID
-	})
+	m.Produce("idle")
+	m.Await("idle replicas", func() bool { return len(n.Replication().Manager().ActiveStates()) == 0 })
+	create("new")
+	if active := n.Replication().Manager().ActiveStates(); len(active) != 1 ||
+		active[0].TopicID != n.Image().Topics["new"].ID {
+		t.Errorf("the creation has activated %+v", active)
+	}
 }
 
 // Checkpoints, the shutdown and the startup add files to each partition, so the creation must leave space for them.
-func TestPartitionsDoNotFillTheDisk(t *testing.T) {
-	t.Parallel()
+func TestPartitionsDoNotFillTheDisk(t *testing.T) { simulate(t, testPartitionsDoNotFillTheDisk) }
+
+func testPartitionsDoNotFillTheDisk(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	mem.SetLimit(4 << 20)
 	b := startBroker(t, mem, mem, "chronik.disk.reserve.bytes=524288", noTrash)
-	kept := b.mustCreate(t, "kept")
-	err := b.createTopic(t.Context(), TopicSpec{Name: "t", Partitions: 1000, ReplicationFactor: 1})
+	kept := mustCreate(t, b, "kept")
+	err := tryCreate(t, b, TopicSpec{Name: "t", Partitions: 1000, ReplicationFactor: 1})
 	if err == nil || !strings.Contains(err.Error(), "no space for more partitions") {
 		t.Fatalf("the creation returned %v", err)
 	}
-	b.mustDelete(t, "t")
-	b.mustProduce(t, kept, 1)
+	mustDelete(t, b, "t")
+	mustProduce(t, b, kept, 1)
 }
 
-func TestPartitionsDoNotUseUpTheInodes(t *testing.T) {
-	t.Parallel()
+func TestPartitionsDoNotUseUpTheInodes(t *testing.T) { simulate(t, testPartitionsDoNotUseUpTheInodes) }
+
+func testPartitionsDoNotUseUpTheInodes(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	mem.SetFreeInodes(300)
 	b := startBroker(t, mem, mem, noTrash)
-	kept := b.mustCreate(t, "kept")
-	err := b.createTopic(t.Context(), TopicSpec{Name: "t", Partitions: 100, ReplicationFactor: 1})
+	kept := mustCreate(t, b, "kept")
+	err := tryCreate(t, b, TopicSpec{Name: "t", Partitions: 100, ReplicationFactor: 1})
 	if err == nil || !strings.Contains(err.Error(), "only 300 free inodes") {
 		t.Fatalf("the creation returned %v", err)
 	}
-	b.mustDelete(t, "t")
-	b.mustProduce(t, kept, 1)
+	mustDelete(t, b, "t")
+	mustProduce(t, b, kept, 1)
 }

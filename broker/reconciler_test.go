@@ -1,10 +1,13 @@
-package broker
+package broker_test
 
 import (
 	"context"
 	"strings"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"google.golang.org/protobuf/proto"
 
@@ -18,7 +21,7 @@ import (
 
 // remoteProposer proposes commands to a node's Raft as another node does.
 type remoteProposer struct {
-	*Broker
+	*brokertest.Node
 	*metadata.Proposer
 }
 
@@ -33,7 +36,7 @@ func (o remoteProposer) command(t testing.TB, body proto.Message) []byte {
 
 func (o remoteProposer) propose(t testing.TB, body proto.Message) {
 	t.Helper()
-	if r, err := o.meta.Raft().Propose(t.Context(), o.command(t, body)); err != nil || r.Err != nil {
+	if r, err := o.Meta().Raft().Propose(t.Context(), o.command(t, body)); err != nil || r.Err != nil {
 		t.Fatalf("%T: %v, %v", body, err, r.Err)
 	}
 }
@@ -45,8 +48,9 @@ func newTopic(name string, id byte) *metapb.CreateTopic {
 }
 
 // A node opens, configures and drops partitions, and loads groups, for commands that it did not propose.
-func TestCommandsOfOthers(t *testing.T) {
-	t.Parallel()
+func TestCommandsOfOthers(t *testing.T) { simulate(t, testCommandsOfOthers) }
+
+func testCommandsOfOthers(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, mem)
 	o := remoteProposer{b, metadata.NewProposer([16]byte{9})}
@@ -69,7 +73,7 @@ func TestCommandsOfOthers(t *testing.T) {
 	o.propose(t, offsets)
 	testenv.Eventually(t, "the groups to be loaded", func() bool {
 		loaded, err := b.Groups().Loaded()
-		return loaded && err == nil && len(b.logs.OpenLogs()) == 2
+		return loaded && err == nil && len(b.Logs().OpenLogs()) == 2
 	})
 	o.propose(t, &metapb.DeleteTopic{Id: id[:]})
 	o.propose(t, newTopic("t", 9)) // recreates the topic
@@ -80,15 +84,16 @@ func TestCommandsOfOthers(t *testing.T) {
 }
 
 // The reconciler acts on an installed snapshot as it does on commands.
-func TestInstalledSnapshot(t *testing.T) {
-	t.Parallel()
+func TestInstalledSnapshot(t *testing.T) { simulate(t, testInstalledSnapshot) }
+
+func testInstalledSnapshot(t *testing.T) {
 	b, err := openBroker(t, vfstest.NewMem(1))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer b.mustClose(t)
-	b.mustRegister(t)
-	snap, err := b.meta.StateMachine().Snapshot() // nothing else uses the state now
+	defer b.Stop()
+	failOnError(t, b.Register(t.Context()))
+	snap, err := b.Meta().StateMachine().Snapshot() // nothing else uses the state now
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +106,7 @@ func TestInstalledSnapshot(t *testing.T) {
 	if snap, err = leader.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.meta.State.Restore(snap); err != nil {
+	if err := b.Meta().State.Restore(snap); err != nil {
 		t.Fatal(err)
 	}
 	testenv.Eventually(t, "the topic to be served", func() bool { _, err := b.Log("t", 0); return err == nil })
@@ -121,8 +126,9 @@ func (h slowMkdirFS) Mkdir(name string) error {
 }
 
 // Raft continues while the disk delays a new partition. Only the request that creates the partition waits.
-func TestSlowPartition(t *testing.T) {
-	t.Parallel()
+func TestSlowPartition(t *testing.T) { simulate(t, testSlowPartition) }
+
+func testSlowPartition(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := slowMkdirFS{mem, make(chan struct{})}
 	b := startBroker(t, mem, disk)
@@ -150,22 +156,23 @@ func TestSlowPartition(t *testing.T) {
 
 // TestUnexplainedPartition restores the WAL and the partitions from before a topic was deleted. The node starts, and
 // moves the topic's partition to quarantine/ with all its records.
-func TestUnexplainedPartition(t *testing.T) {
-	t.Parallel()
+func TestUnexplainedPartition(t *testing.T) { simulate(t, testUnexplainedPartition) }
+
+func testUnexplainedPartition(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b, err := openBroker(t, mem, noTrash)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.mustRegister(t)
-	l := b.mustCreate(t, "t")
-	b.mustProduce(t, l, 5)
-	b.mustProduce(t, b.mustCreate(t, "other"), 1)
+	failOnError(t, b.Register(t.Context()))
+	l := mustCreate(t, b, "t")
+	mustProduce(t, b, l, 5)
+	mustProduce(t, b, mustCreate(t, b, "other"), 1)
 	old := mem.Kill()
 	if err := b.DeleteTopic(t.Context(), l.Identity().ID); err != nil {
 		t.Fatal(err)
 	}
-	b.mustClose(t)
+	b.Stop()
 	if err := vfs.RemoveAll(old, "data/raft"); err != nil {
 		t.Fatal(err)
 	}
@@ -187,12 +194,12 @@ func TestUnexplainedPartition(t *testing.T) {
 		if b, err = openBroker(t, old); err != nil {
 			t.Fatal(err)
 		}
-		b.mustRegister(t)
-		if l, err := b.Log("other", 0); err != nil || l.HighWatermark() != 1 || len(b.logs.OpenLogs()) != 1 {
-			t.Errorf("the other topic: %v, of %d logs", err, len(b.logs.OpenLogs()))
+		failOnError(t, b.Register(t.Context()))
+		if l, err := b.Log("other", 0); err != nil || l.HighWatermark() != 1 || len(b.Logs().OpenLogs()) != 1 {
+			t.Errorf("the other topic: %v, of %d logs", err, len(b.Logs().OpenLogs()))
 		}
 		killed := old.Kill()
-		b.mustClose(t)
+		b.Stop()
 		verifyDisk(t, old)
 		old = killed
 	}

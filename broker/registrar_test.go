@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"testing"
@@ -9,14 +9,15 @@ import (
 
 // The WAL rejects appends for lack of disk space. Once there is space, the log continues in a new leader epoch, and the
 // metadata catches up with that epoch, because clients compare the two.
-func TestEpochAfterAFullDisk(t *testing.T) {
-	t.Parallel()
+func TestEpochAfterAFullDisk(t *testing.T) { simulate(t, testEpochAfterAFullDisk) }
+
+func testEpochAfterAFullDisk(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	// The disk always reports free space. Otherwise the node's periodic check could reject the appends before they get
 	// offsets, which needs no new epoch.
 	b := startBroker(t, mem, lowDisk{mem}, "chronik.disk.reserve.bytes=0", "chronik.journal.max.bytes=1073741824")
-	l := b.mustCreate(t, "t")
-	b.mustProduce(t, l, 1)
+	l := mustCreate(t, b, "t")
+	mustProduce(t, b, l, 1)
 	before := l.LeaderEpoch()
 	mem.SetLimit(1 << 20)
 	rejected := 0
@@ -26,7 +27,7 @@ func TestEpochAfterAFullDisk(t *testing.T) {
 		}
 		var inFlight []<-chan error
 		for range 8 {
-			inFlight = append(inFlight, b.produce(t, l, 10_000))
+			inFlight = append(inFlight, produce(t, b, l, 10_000))
 		}
 		for _, done := range inFlight {
 			if <-done != nil {
@@ -42,5 +43,5 @@ func TestEpochAfterAFullDisk(t *testing.T) {
 		p := b.Image().Topics["t"].Partitions[0]
 		return p.LeaderEpoch == l.LeaderEpoch() && l.RequiredEpoch() == l.LeaderEpoch()
 	})
-	b.mustProduce(t, l, 1)
+	mustProduce(t, b, l, 1)
 }

@@ -1,14 +1,16 @@
-package broker
+package broker_test
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"chronik.dev/chronik/broker/cluster/replica"
 	"chronik.dev/chronik/broker/cluster/serving"
@@ -20,18 +22,15 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-// newOrdersCluster marks the test as parallel, and starts three nodes with a topic whose only partition prefers node 1.
+// newOrdersCluster starts three nodes with a topic whose only partition prefers node 1.
 func newOrdersCluster(t *testing.T, policy string) *testCluster {
-	t.Parallel()
-	m := reserveCluster(t, 1, 2, 3)
-	m.settings = []string{"chronik.journal.segment.bytes=1048576"}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1), 2: vfstest.NewMem(2), 3: vfstest.NewMem(3)})
-	m.awaitThreeVoters()
+	m := newCluster(t, 1, 2, 3)
+	m.AwaitVoters(3)
 	spec := TopicSpec{
 		Name: "orders", Partitions: -1, ReplicationFactor: -1, Assignment: map[int32][]int32{0: {1, 2, 3}},
 		Configs: map[string]*string{"cleanup.policy": &policy},
 	}
-	if r := m.nodes[1].CreateTopics(t.Context(), []TopicSpec{spec}, false)[0]; r.Err != nil {
+	if r := m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{spec}, false)[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	return m
@@ -49,8 +48,8 @@ func (m *testCluster) produceOrders(from, to int) {
 		if err != nil {
 			m.t.Fatal(err)
 		}
-		m.await("a record acknowledged", func() bool {
-			n, l := m.leader("orders")
+		m.Await("a record acknowledged", func() bool {
+			n, l := m.Leader("orders")
 			done := make(chan error, 1)
 			n.Append(l, slices.Clone(raw), AppendOptions{}, func(_ partition.Appended, err error) { done <- err })
 			return <-done == nil
@@ -60,8 +59,9 @@ func (m *testCluster) produceOrders(from, to int) {
 
 // powerOffAll cuts the power of all running nodes, and adds their disks to disks.
 func (m *testCluster) powerOffAll(disks map[int32]*vfstest.Mem) map[int32]*vfstest.Mem {
-	for id := range m.nodes {
-		disks[id] = m.powerOff(id)
+	for _, running := range m.Running() {
+		id := running.NodeID()
+		disks[id] = m.PowerOff(id)
 	}
 	return disks
 }
@@ -86,7 +86,7 @@ func corruptOrder(t *testing.T, disk *vfstest.Mem, suffix string, offset int) {
 // awaitOrders waits until every replica is in the ISR and has the offsets below end, except the lost ones.
 func (m *testCluster) awaitOrders(end int, lost ...int) {
 	m.t.Helper()
-	has := func(n *testNode) bool {
+	has := func(n *brokertest.Node) bool {
 		l, err := n.Replica("orders", 0)
 		if err != nil || !l.IsHealthy() || len(n.Image().Topics["orders"].Partitions[0].ISR) != 3 {
 			return false
@@ -99,14 +99,14 @@ func (m *testCluster) awaitOrders(end int, lost ...int) {
 		}
 		return len(n.BlockedReplicas()) == 0
 	}
-	m.await("all records on all replicas", func() bool { return has(m.nodes[1]) && has(m.nodes[2]) && has(m.nodes[3]) })
+	m.Await("all records on all replicas", func() bool { return has(m.Nodes[1]) && has(m.Nodes[2]) && has(m.Nodes[3]) })
 }
 
 // awaitBlocked waits until a replica reports an obstacle with a text.
 func (m *testCluster) awaitBlocked(obstacle replica.Obstacle, text string) {
 	m.t.Helper()
-	m.await(fmt.Sprintf("a replica blocked by %s: %s", obstacle, text), func() bool {
-		for _, n := range m.nodes {
+	m.Await(fmt.Sprintf("a replica blocked by %s: %s", obstacle, text), func() bool {
+		for _, n := range m.Running() {
 			if slices.ContainsFunc(n.BlockedReplicas(), func(r serving.BlockedReplica) bool {
 				return r.Obstacle == obstacle && strings.Contains(r.Reason, text)
 			}) {
@@ -119,15 +119,15 @@ func (m *testCluster) awaitBlocked(obstacle replica.Obstacle, text string) {
 
 func (m *testCluster) electUnclean(via int32) {
 	m.t.Helper()
-	m.await("an unclean election", func() bool {
-		return m.nodes[via].ElectLeaders(m.t.Context(), []ident.PartitionName{{Topic: "orders"}}, true)[0] == nil
+	m.Await("an unclean election", func() bool {
+		return m.Nodes[via].ElectLeaders(m.t.Context(), []ident.PartitionName{{Topic: "orders"}}, true)[0] == nil
 	})
 }
 
 // losses returns the incidents of all nodes that report a loss.
 func (m *testCluster) losses() (all []datadir.Incident) {
-	for _, n := range m.nodes {
-		_, _ = datadir.ReadIncidents(n.disk, "data", func(i datadir.Incident) {
+	for _, n := range m.Running() {
+		_, _ = datadir.ReadIncidents(n.Disk, "data", func(i datadir.Incident) {
 			if i.Class == datadir.Truncated {
 				all = append(all, i)
 			}
@@ -138,8 +138,8 @@ func (m *testCluster) losses() (all []datadir.Incident) {
 
 func (m *testCluster) checkpointAll() {
 	m.t.Helper()
-	for _, n := range m.nodes {
-		if err := n.storage.Checkpoint(); err != nil {
+	for _, n := range m.Running() {
+		if err := n.Storage().Checkpoint(); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -147,14 +147,16 @@ func (m *testCluster) checkpointAll() {
 
 // All nodes lose power, and the preferred leader returns from a snapshot that no node can
 // recognise as one.
-func TestSnapshotAfterBlackout(t *testing.T) {
+func TestSnapshotAfterBlackout(t *testing.T) { simulate(t, testSnapshotAfterBlackout) }
+
+func testSnapshotAfterBlackout(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 3)
-	snapshot := m.nodes[1].disk.CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
+	snapshot := m.Nodes[1].Snapshot()
 	m.produceOrders(3, 20)
 	disks := m.powerOffAll(map[int32]*vfstest.Mem{})
 	disks[1] = snapshot
-	m.start(disks)
+	m.StartOn(disks)
 	m.produceOrders(20, 21)
 	m.awaitOrders(21)
 }
@@ -163,10 +165,7 @@ func TestSnapshotAfterBlackout(t *testing.T) {
 func TestAllReplicasCorrupt(t *testing.T) {
 	t.Parallel()
 	for _, c := range [][2]string{{"delete", ".log"}, {"compact", ".log"}, {"delete", ".wal"}, {"compact", ".wal"}} {
-		t.Run(c[0]+c[1], func(t *testing.T) {
-			if c != [2]string{"delete", ".log"} {
-				skipLongScenario(t)
-			}
+		simulateCase(t, c[0]+c[1], func(t *testing.T) {
 			m := newOrdersCluster(t, c[0])
 			m.produceOrders(0, 20)
 			if m.awaitOrders(20); c[1] == ".log" {
@@ -176,7 +175,7 @@ func TestAllReplicasCorrupt(t *testing.T) {
 			for id, disk := range disks {
 				corruptOrder(t, disk, c[1], 4*int(id))
 			}
-			m.start(disks)
+			m.StartOn(disks)
 			m.awaitOrders(20)
 			m.produceOrders(20, 21)
 			if lost := m.losses(); len(lost) > 0 {
@@ -188,19 +187,22 @@ func TestAllReplicasCorrupt(t *testing.T) {
 
 // One replica is stale, one has lost its WAL, and the third has a corrupt batch. The partition is offline until an
 // operator accepts the loss of that batch, and loses nothing else.
-func TestBatchOnNoReplica(t *testing.T) {
+func TestBatchOnNoReplica(t *testing.T) { simulate(t, testBatchOnNoReplica) }
+
+func testBatchOnNoReplica(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 3)
-	disks := map[int32]*vfstest.Mem{3: m.powerOff(3)}
+	disks := map[int32]*vfstest.Mem{3: m.PowerOff(3)}
 	m.produceOrders(3, 20)
 	m.powerOffAll(disks)
 	corruptOrder(t, disks[1], ".wal", 7)
 	if err := vfs.RemoveAll(disks[2], "data/wal"); err != nil {
 		t.Fatal(err)
 	}
-	m.start(disks)
+	m.StartOn(disks)
 	m.awaitBlocked(replica.MissingRange, "offsets 7 to 7")
-	for id, n := range m.nodes {
+	for _, n := range m.Running() {
+		id := n.NodeID()
 		if _, err := n.Log("orders", 0); err == nil {
 			t.Errorf("node %d serves the partition", id)
 		}
@@ -214,8 +216,9 @@ func TestBatchOnNoReplica(t *testing.T) {
 
 // When the same batch is corrupt on all replicas, the last in-sync replica serves what it can read and reports the
 // corruption.
-func TestSameBatchCorruptEverywhere(t *testing.T) {
-	skipLongScenario(t)
+func TestSameBatchCorruptEverywhere(t *testing.T) { simulate(t, testSameBatchCorruptEverywhere) }
+
+func testSameBatchCorruptEverywhere(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 20)
 	m.awaitOrders(20)
@@ -224,25 +227,26 @@ func TestSameBatchCorruptEverywhere(t *testing.T) {
 	for _, disk := range disks {
 		corruptOrder(t, disk, ".log", 7)
 	}
-	m.start(disks)
+	m.StartOn(disks)
 	m.awaitBlocked(replica.CorruptLeader, "unknown number")
 	m.electUnclean(1)
 	m.awaitOrders(20, 7)
 }
 
 // When the in-sync replicas have lost their WAL, a stale but intact replica leads only after an unclean election.
-func TestInSyncReplicasLoseTheirWAL(t *testing.T) {
-	skipLongScenario(t)
+func TestInSyncReplicasLoseTheirWAL(t *testing.T) { simulate(t, testInSyncReplicasLoseTheirWAL) }
+
+func testInSyncReplicasLoseTheirWAL(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 3)
 	m.awaitOrders(3)
-	disks := map[int32]*vfstest.Mem{3: m.powerOff(3)}
+	disks := map[int32]*vfstest.Mem{3: m.PowerOff(3)}
 	m.produceOrders(3, 20)
 	m.powerOffAll(disks)
 	if err := errors.Join(vfs.RemoveAll(disks[1], "data/wal"), vfs.RemoveAll(disks[2], "data/wal")); err != nil {
 		t.Fatal(err)
 	}
-	m.start(disks)
+	m.StartOn(disks)
 	m.awaitBlocked(replica.MissingTail, "from offset 3 on")
 	m.electUnclean(3)
 	m.awaitOrders(3)
@@ -253,7 +257,10 @@ func TestInSyncReplicasLoseTheirWAL(t *testing.T) {
 
 // All nodes replace their WAL, and keep the records of its segments. An operator must still accept a possible loss.
 func TestAllReplicasLoseTheirCheckpoint(t *testing.T) {
-	skipLongScenario(t)
+	simulate(t, testAllReplicasLoseTheirCheckpoint)
+}
+
+func testAllReplicasLoseTheirCheckpoint(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 3)
 	m.checkpointAll()
@@ -267,11 +274,11 @@ func TestAllReplicasLoseTheirCheckpoint(t *testing.T) {
 			}
 		}
 	}
-	m.start(disks)
+	m.StartOn(disks)
 	m.awaitBlocked(replica.MissingTail, "from offset 20 on")
-	m.await("a leader that serves the partition", func() bool {
-		m.nodes[1].ElectLeaders(t.Context(), []ident.PartitionName{{Topic: "orders"}}, true)
-		l, err := m.nodes[1].Replica("orders", 0)
+	m.Await("a leader that serves the partition", func() bool {
+		m.Nodes[1].ElectLeaders(t.Context(), []ident.PartitionName{{Topic: "orders"}}, true)
+		l, err := m.Nodes[1].Replica("orders", 0)
 		return err == nil && l.IsHealthy()
 	})
 	m.awaitOrders(20)
@@ -279,14 +286,15 @@ func TestAllReplicasLoseTheirCheckpoint(t *testing.T) {
 
 // The former leader has deleted the offset at which the new leader continues. It saves the records that the election
 // removes, and becomes a follower.
-func TestUncleanElectionBelowLogStart(t *testing.T) {
-	skipLongScenario(t)
+func TestUncleanElectionBelowLogStart(t *testing.T) { simulate(t, testUncleanElectionBelowLogStart) }
+
+func testUncleanElectionBelowLogStart(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 3)
 	m.awaitOrders(3)
-	disks := map[int32]*vfstest.Mem{3: m.powerOff(3)}
+	disks := map[int32]*vfstest.Mem{3: m.PowerOff(3)}
 	m.produceOrders(3, 20)
-	n, l := m.leader("orders")
+	n, l := m.Leader("orders")
 	deleted := make(chan error, 1)
 	n.DeleteRecords(t.Context(), l, 10, func(_ int64, err error) { deleted <- err })
 	if err := <-deleted; err != nil {
@@ -298,11 +306,11 @@ func TestUncleanElectionBelowLogStart(t *testing.T) {
 	if err := vfs.RemoveAll(disks[2], "data/topics/orders-0"); err != nil {
 		t.Fatal(err)
 	}
-	m.start(map[int32]*vfstest.Mem{2: disks[2], 3: disks[3]})
-	m.await("no leader", func() bool { return m.nodes[3].Image().Topics["orders"].Partitions[0].Leader < 0 })
+	m.StartOn(map[int32]*vfstest.Mem{2: disks[2], 3: disks[3]})
+	m.Await("no leader", func() bool { return m.Nodes[3].Image().Topics["orders"].Partitions[0].Leader < 0 })
 	m.electUnclean(3)
 	m.produceOrders(3, 5)
-	m.start(map[int32]*vfstest.Mem{1: disks[1]})
+	m.StartOn(map[int32]*vfstest.Mem{1: disks[1]})
 	m.awaitOrders(5)
 	i := slices.IndexFunc(m.losses(), func(i datadir.Incident) bool {
 		return i.FirstOffset == 10 && i.LastOffset == 19

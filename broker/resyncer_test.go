@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"bytes"
@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
@@ -47,12 +49,12 @@ func removeWALSegments(disk *vfstest.Mem) (err error) {
 
 // A node that starts with a lost or damaged part of its data directory repairs it from the other nodes, and records an
 // incident.
-func TestResync(t *testing.T) {
-	skipLongScenario(t)
-	t.Parallel()
+func TestResync(t *testing.T) { simulate(t, testResync) }
+
+func testResync(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	if r := m.nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 3}},
+	m.AwaitVoters(3)
+	if r := m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 3}},
 		false)[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
@@ -73,15 +75,15 @@ func TestResync(t *testing.T) {
 		{"lost votes", removeFiles("data/raft"), "the node joins its cluster again"},
 	} {
 		for range 5 {
-			m.produce("t")
+			m.Produce("t")
 			records++
 		}
-		m.awaitInSync("t")
-		if err := m.nodes[2].storage.Checkpoint(); err != nil {
+		m.AwaitInSync("t")
+		if err := m.Nodes[2].Storage().Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		member := m.nodes[2].Identity().MemberID
-		disk := m.powerOff(2)
+		member := m.Nodes[2].Identity().MemberID
+		disk := m.PowerOff(2)
 		countIncidents := func() (times int) {
 			_, err := datadir.ReadIncidents(disk, "data", func(i datadir.Incident) {
 				if strings.Contains(i.Message, c.incident) {
@@ -97,28 +99,29 @@ func TestResync(t *testing.T) {
 		if err := c.damage(disk); err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
-		m.produce("t")
+		m.Produce("t")
 		records++
-		m.start(map[int32]*vfstest.Mem{2: disk})
-		m.await("the incident: "+c.incident, func() bool { return countIncidents() > before })
-		m.awaitInSync("t")
-		if now := m.nodes[2].Identity().MemberID; (now != member) != (c.name == "lost votes") {
+		m.StartOn(map[int32]*vfstest.Mem{2: disk})
+		m.Await("the incident: "+c.incident, func() bool { return countIncidents() > before })
+		m.AwaitInSync("t")
+		if now := m.Nodes[2].Identity().MemberID; (now != member) != (c.name == "lost votes") {
 			t.Errorf("%s: member %x is now %x", c.name, member, now)
 		}
-		m.awaitThreeVoters()
+		m.AwaitVoters(3)
 	}
-	if _, l := m.leader("t"); l.HighWatermark() != records {
+	if _, l := m.Leader("t"); l.HighWatermark() != records {
 		t.Errorf("%d records of %d are left", l.HighWatermark(), records)
 	}
 }
 
 // A node replaces its lost WAL also if it has the directory of a replica that its metadata does not assign to it, as
 // during a reassignment.
-func TestLostWALWithUnassignedReplica(t *testing.T) {
-	t.Parallel()
+func TestLostWALWithUnassignedReplica(t *testing.T) { simulate(t, testLostWALWithUnassignedReplica) }
+
+func testLostWALWithUnassignedReplica(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	for _, r := range m.nodes[1].CreateTopics(t.Context(), []TopicSpec{
+	m.AwaitVoters(3)
+	for _, r := range m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{
 		{Name: "t", Partitions: 1, ReplicationFactor: 3},
 		{Name: "moved", Partitions: -1, ReplicationFactor: -1, Assignment: map[int32][]int32{0: {1, 3}}},
 	}, false) {
@@ -126,27 +129,27 @@ func TestLostWALWithUnassignedReplica(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 	}
-	m.produce("moved")
-	m.produce("t")
-	m.awaitInSync("t")
-	if err := m.nodes[1].storage.Checkpoint(); err != nil {
+	m.Produce("moved")
+	m.Produce("t")
+	m.AwaitInSync("t")
+	if err := m.Nodes[1].Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 
 	const dir = "data/topics/moved-0"
-	disk := m.powerOff(2)
+	disk := m.PowerOff(2)
 	err := errors.Join(vfs.RemoveAll(disk, "data/wal"), vfs.MkdirAll(disk, dir))
 	for _, name := range []string{"partition.metadata", "00000000000000000000.log"} {
-		content, readErr := vfs.ReadFile(m.nodes[1].env.FS, dir+"/"+name, 1<<20)
+		content, readErr := vfs.ReadFile(m.Nodes[1].Env().FS, dir+"/"+name, 1<<20)
 		err = errors.Join(err, readErr, vfs.WriteFile(disk, dir+"/"+name, content))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	m.start(map[int32]*vfstest.Mem{2: disk})
-	m.awaitInSync("t")
-	m.await("the unassigned replica to be dropped", func() bool {
+	m.StartOn(map[int32]*vfstest.Mem{2: disk})
+	m.AwaitInSync("t")
+	m.Await("the unassigned replica to be dropped", func() bool {
 		exists, _ := vfs.Exists(disk, dir)
 		return !exists
 	})

@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"errors"
@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
+
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -22,13 +25,6 @@ import (
 	"chronik.dev/chronik/test/testenv"
 	"chronik.dev/chronik/walinspect"
 )
-
-func failOnError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // appendFirstBatches appends the first batch of each producer with an ID below n, and counts the duplicates.
 func appendFirstBatches(t *testing.T, l *partition.Log, n int64) (duplicates int64) {
@@ -55,15 +51,18 @@ func appendFirstBatches(t *testing.T, l *partition.Log, n int64) (duplicates int
 
 // TestPagedCheckpointWaitsForItsFeature also checks that both formats keep all producers through a power loss.
 func TestPagedCheckpointWaitsForItsFeature(t *testing.T) {
-	t.Parallel()
+	simulate(t, testPagedCheckpointWaitsForItsFeature)
+}
+
+func testPagedCheckpointWaitsForItsFeature(t *testing.T) {
 	const producers = 6000
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil, "chronik.journal.max.bytes=4194304")
-	appendFirstBatches(t, b.mustCreate(t, "t"), producers)
+	appendFirstBatches(t, mustCreate(t, b, "t"), producers)
 	for level := range int16(2) {
 		update := FeatureUpdate{Name: metadata.StorageVersion, Level: level, Downgrade: level == 0}
 		failOnError(t, b.UpdateFeatures(t.Context(), []FeatureUpdate{update}, false))
-		failOnError(t, b.storage.Checkpoint())
+		failOnError(t, b.Storage().Checkpoint())
 		crashed := mem.CrashClone(nil)
 		stored, _, err := logstate.LoadCheckpoint(crashed, "data", [16]byte{})
 		failOnError(t, err)
@@ -77,9 +76,12 @@ func TestPagedCheckpointWaitsForItsFeature(t *testing.T) {
 
 // TestProducersExpireWithoutRetention checks the expiry after a startup and the one before a checkpoint.
 func TestProducersExpireWithoutRetention(t *testing.T) {
-	t.Parallel()
+	simulate(t, testProducersExpireWithoutRetention)
+}
+
+func testProducersExpireWithoutRetention(t *testing.T) {
 	mem := vfstest.NewMem(1)
-	appendFirstBatches(t, startBroker(t, mem, nil).mustCreate(t, "t"), 1)
+	appendFirstBatches(t, mustCreate(t, startBroker(t, mem, nil), "t"), 1)
 	b := startBroker(t, mem.CrashClone(nil), nil, "producer.id.expiration.ms=1",
 		"chronik.checkpoint.interval.ms=3600000")
 	l, err := b.Log("t", 0)
@@ -87,8 +89,8 @@ func TestProducersExpireWithoutRetention(t *testing.T) {
 	testenv.Eventually(t, "the expiry after the startup", func() bool { return !l.HasProducer(0) })
 	appendFirstBatches(t, l.Log, 1)
 	testenv.Eventually(t, "a checkpoint without the producer", func() bool {
-		failOnError(t, b.storage.Checkpoint())
-		st, ok := b.storage.Checkpointer().State(l.Identity().ID, 0)
+		failOnError(t, b.Storage().Checkpoint())
+		st, ok := b.Storage().Checkpointer().State(l.Identity().ID, 0)
 		return ok && st.End == 2 && st.Producers.Len() == 0
 	})
 }
@@ -113,18 +115,18 @@ func BenchmarkLargePartition(b *testing.B) {
 					})
 					failOnError(b, err)
 				})
-				var n *Broker
+				var n *brokertest.Node
 				measurePeak(b, "start", func() {
 					n = startOnDisk(b, fmt.Sprint("log.retention.bytes=", gib*sumsPerGiB/3))
 				})
 				measurePeak(b, "retention", func() {
 					l, err := n.Log("t", 0)
 					failOnError(b, err)
-					n.cleaner.RetentionRound(time.Now().UnixMilli())
-					n.mustProduce(b, l.Log, 1) // the new log start is durable before this record
-					failOnError(b, n.storage.Checkpoint())
+					n.Cleaner().RetentionRound(time.Now().UnixMilli())
+					mustProduce(b, n, l.Log, 1) // the new log start is durable before this record
+					failOnError(b, n.Storage().Checkpoint())
 				})
-				n.mustClose(b)
+				n.Stop()
 				info, err := os.Stat("data/topics/t-0/" + segment.SumsFileName)
 				failOnError(b, err)
 				b.ReportMetric(float64(info.Size()>>20), "sums-left-MiB")
@@ -133,23 +135,23 @@ func BenchmarkLargePartition(b *testing.B) {
 	}
 }
 
-func startOnDisk(b *testing.B, pairs ...string) *Broker {
+func startOnDisk(b *testing.B, pairs ...string) *brokertest.Node {
 	n, err := openBroker(b, vfs.OS, append(pairs, "chronik.journal.segment.bytes=16777216",
 		"chronik.journal.max.bytes=268435456")...)
 	failOnError(b, err)
-	n.mustRegister(b)
+	failOnError(b, n.Register(b.Context()))
 	return n
 }
 
 // generatePartition leaves a stopped node whose partition t-0 has sumsPerGiB checksums for each segment.
 func generatePartition(b *testing.B, segments int) {
 	n := startOnDisk(b)
-	l := n.mustCreate(b, "t")
+	l := mustCreate(b, n, "t")
 	for range segments {
-		failOnError(b, <-n.produce(b, l, sumsPerGiB))
+		failOnError(b, <-produce(b, n, l, sumsPerGiB))
 		l.Roll(time.Now().AddDate(1, 0, 0).UnixMilli())
 	}
-	n.mustClose(b)
+	n.Stop()
 	const dir = "data/topics/t-0/"
 	stored, err := os.ReadFile(dir + segment.SumsFileName)
 	failOnError(b, err)

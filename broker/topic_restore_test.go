@@ -1,21 +1,21 @@
-package broker
+package broker_test
 
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	. "chronik.dev/chronik/broker"
+	"chronik.dev/chronik/broker/brokertest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/archive/store/storetest"
-	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/ident"
@@ -28,29 +28,16 @@ import (
 const ownArchive = "chronik.archive.url=/backup"
 
 // startRestoring starts a single node that archives to a store, and can restore topics from it.
-func startRestoring(t *testing.T, disk vfs.FS, s store.Store, pairs ...string) *Broker {
+func startRestoring(t *testing.T, disk vfs.FS, s store.Store, pairs ...string) *brokertest.Node {
 	t.Helper()
-	cfg := config.New()
-	for _, pair := range append(pairs, ownArchive, "chronik.journal.segment.bytes=4194304") {
-		if err := cfg.SetPair(pair, config.Flag, "test"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b, err := Open(t.Context(), Options{
-		DataDir: "data", Config: cfg, FS: disk, Logger: slog.New(slog.DiscardHandler), Version: "test",
-		Archive: ArchiveOptions{s, fastArchive},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = b.Close(context.Background()) })
-	b.mustRegister(t)
-	return b
+	n := newArchiving(t, disk, ArchiveOptions{s, fastArchive}, append(pairs, ownArchive)...)
+	n.Start()
+	return n
 }
 
-func (b *Broker) beginRestore(t *testing.T, args operation.TopicRestore) operation.RestorePlan {
+func beginRestore(t *testing.T, b *brokertest.Node, args operation.TopicRestore) operation.RestorePlan {
 	t.Helper()
-	plan, err := b.restoreTopic(t.Context(), args, true)
+	plan, err := RestoreTopic(b.Broker, t.Context(), args, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,10 +45,10 @@ func (b *Broker) beginRestore(t *testing.T, args operation.TopicRestore) operati
 }
 
 // awaitFill waits until a restore is ready or has failed, and returns the failure.
-func (b *Broker) awaitFill(t *testing.T, plan operation.RestorePlan) (failure string) {
+func awaitFill(t *testing.T, b *brokertest.Node, plan operation.RestorePlan) (failure string) {
 	t.Helper()
 	testenv.Eventually(t, "the end of the fill", func() bool {
-		p, err := b.restoreStatus(t.Context(), operation.Reveal{ID: plan.ID}, false)
+		p, err := RestoreStatus(b.Broker, t.Context(), operation.Reveal{ID: plan.ID}, false)
 		if failure = p.Failure; err != nil {
 			failure = err.Error()
 		}
@@ -70,23 +57,23 @@ func (b *Broker) awaitFill(t *testing.T, plan operation.RestorePlan) (failure st
 	return failure
 }
 
-func (b *Broker) mustRestore(t *testing.T, args operation.TopicRestore) operation.RestorePlan {
+func mustRestore(t *testing.T, b *brokertest.Node, args operation.TopicRestore) operation.RestorePlan {
 	t.Helper()
-	plan := b.beginRestore(t, args)
-	if failure := b.awaitFill(t, plan); failure != "" {
+	plan := beginRestore(t, b, args)
+	if failure := awaitFill(t, b, plan); failure != "" {
 		t.Fatal(failure)
 	}
 	reveal := operation.Reveal{ID: plan.ID, Name: args.Name, Replace: args.Replace}
-	if _, err := b.finishRestore(t.Context(), reveal, true); err != nil {
+	if _, err := FinishRestore(b.Broker, t.Context(), reveal, true); err != nil {
 		t.Fatal(err)
 	}
 	return plan
 }
 
 // expectRecords checks this node's replica of partition 0.
-func (b *Broker) expectRecords(t *testing.T, topic, want string) {
+func expectRecords(t *testing.T, b *brokertest.Node, topic, want string) {
 	t.Helper()
-	l := b.logs.OpenLog(ident.TopicPartition{TopicID: b.Image().Topics[topic].ID})
+	l := b.Logs().OpenLog(ident.TopicPartition{TopicID: b.Image().Topics[topic].ID})
 	var records []string
 	for offset := l.LogStart(); offset < l.LogEnd(); {
 		excerpt, err := l.ReadExcerpt(offset, 1<<20)
@@ -101,10 +88,10 @@ func (b *Broker) expectRecords(t *testing.T, topic, want string) {
 }
 
 // newestPoint returns the number of a point that has everything that is committed.
-func (b *Broker) newestPoint(t *testing.T, topic string) string {
+func newestPoint(t *testing.T, b *brokertest.Node, topic string) string {
 	t.Helper()
-	b.flush(t)
-	plan, err := b.planTopicRestore(t.Context(), operation.TopicRestore{Topic: topic})
+	flush(t, b)
+	plan, err := PlanTopicRestore(b.Broker, t.Context(), operation.TopicRestore{Topic: topic})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,38 +100,39 @@ func (b *Broker) newestPoint(t *testing.T, topic string) string {
 
 // A restore lacks what compaction had removed at its point, and nothing else. That also holds after the node has
 // forgotten how far it has compacted, and after the topic has stopped being a compacted one.
-func TestRestoreRepeatsCompaction(t *testing.T) {
-	t.Parallel()
+func TestRestoreRepeatsCompaction(t *testing.T) { simulate(t, testRestoreRepeatsCompaction) }
+
+func testRestoreRepeatsCompaction(t *testing.T) {
 	disk, s := vfstest.NewMem(1), storetest.NewMemory()
 	b := startRestoring(t, disk, s, "log.cleaner.backoff.ms=3600000")
-	l := b.singleLog(t, "t", "cleanup.policy=compact", smallSegments)
-	b.write(t, l, 0, "alice=secret", "alice", "bob=1", "carol=1", "dave=1")
-	b.write(t, l, fillsSegment, "carol=2", "bob=2")
-	b.write(t, l, 0, "bob=3")
-	before := b.newestPoint(t, "t")
+	l := singleLog(t, b, "t", "cleanup.policy=compact", smallSegments)
+	write(t, b, l, 0, "alice=secret", "alice", "bob=1", "carol=1", "dave=1")
+	write(t, b, l, fillsSegment, "carol=2", "bob=2")
+	write(t, b, l, 0, "bob=3")
+	before := newestPoint(t, b, "t")
 	testenv.Eventually(t, "a compaction", func() bool {
-		b.flush(t)
-		b.clean(t)
+		flush(t, b)
+		clean(t, b)
 		p, _ := l.PositionAtGate()
 		return p.CompactedBelow > 0
 	})
 	const compacted = "1:alice 2:bob=1 4:dave=1 5:carol=2 6:bob=2 7:bob=3"
-	b.expectRecords(t, "t", compacted)
-	b.flush(t)
+	expectRecords(t, b, "t", compacted)
+	flush(t, b)
 	id := l.Identity().ID
-	if _, err := b.meta.Commit(t.Context(), &metapb.AlterConfigs{
+	if _, err := b.Meta().Commit(t.Context(), &metapb.AlterConfigs{
 		Resource: &metapb.AlterConfigs_TopicId{TopicId: id[:]},
 		Sets:     []*metapb.Config{{Key: "cleanup.policy", Value: "delete"}},
 	}); err != nil {
 		t.Fatal(err)
 	}
-	b.mustClose(t)
+	b.Stop()
 
 	b = startRestoring(t, disk, s, "log.cleaner.backoff.ms=3600000")
-	b.mustRestore(t, operation.TopicRestore{Topic: "t", Name: "after", At: b.newestPoint(t, "t")})
-	b.expectRecords(t, "after", compacted)
-	b.mustRestore(t, operation.TopicRestore{Topic: "t", Name: "before", At: before})
-	b.expectRecords(t, "before", "0:alice=secret 1:alice 2:bob=1 3:carol=1 4:dave=1 5:carol=2 6:bob=2 7:bob=3")
+	mustRestore(t, b, operation.TopicRestore{Topic: "t", Name: "after", At: newestPoint(t, b, "t")})
+	expectRecords(t, b, "after", compacted)
+	mustRestore(t, b, operation.TopicRestore{Topic: "t", Name: "before", At: before})
+	expectRecords(t, b, "before", "0:alice=secret 1:alice 2:bob=1 3:carol=1 4:dave=1 5:carol=2 6:bob=2 7:bob=3")
 }
 
 // leaveFree limits a disk so that it has this much free space.
@@ -173,123 +161,124 @@ func holdRestores(t *testing.T, s *storetest.Memory, isDue func() bool) (isHeld 
 }
 
 // fedBytes returns how much of its restores this node has fed.
-func (b *Broker) fedBytes() (bytes int64) {
+func fedBytes(b *brokertest.Node) (bytes int64) {
 	for _, t := range b.Image().HiddenTopics {
 		if t.Feed != nil {
-			bytes += b.restorer.ProgressOf(t.Feed.Source).Done
+			bytes += b.Restorer().ProgressOf(t.Feed.Source).Done
 		}
 	}
 	return bytes
 }
 
 // A restore that does not fit is not begun, and one whose space goes to others gives way. The trash loses nothing.
-func TestRestoreLeavesRoom(t *testing.T) {
-	t.Parallel()
+func TestRestoreLeavesRoom(t *testing.T) { simulate(t, testRestoreLeavesRoom) }
+
+func testRestoreLeavesRoom(t *testing.T) {
 	disk, s := vfstest.NewMem(1), storetest.NewMemory()
 	b := startRestoring(t, disk, s, "chronik.disk.reserve.bytes=16777216")
-	l := b.singleLog(t, "big")
-	b.write(t, l, 900_000, "a=1", "b=2", "c=3", "d=4")
-	b.write(t, b.singleLog(t, "precious"), 0, "k=v")
-	b.mustDelete(t, "precious")
-	args := operation.TopicRestore{Topic: "big", Name: "copy", At: b.newestPoint(t, "big")}
-	if err := b.storage.Checkpoint(); err != nil {
+	l := singleLog(t, b, "big")
+	write(t, b, l, 900_000, "a=1", "b=2", "c=3", "d=4")
+	write(t, b, singleLog(t, b, "precious"), 0, "k=v")
+	mustDelete(t, b, "precious")
+	args := operation.TopicRestore{Topic: "big", Name: "copy", At: newestPoint(t, b, "big")}
+	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 
-	leaveFree(disk, b.space.LowBelow()+6<<20)
-	plan := b.beginRestore(t, args)
-	if room, _ := b.checkRestoreRoom(t.Context(), plan.Needs, false); room.Shortage == "" {
+	leaveFree(disk, b.Space().LowBelow()+6<<20)
+	plan := beginRestore(t, b, args)
+	if room, _ := CheckRestoreRoom(b.Broker, t.Context(), plan.Needs, false); room.Shortage == "" {
 		t.Errorf("%v fits", plan.Needs)
 	}
-	failure, fed := b.awaitFill(t, plan), restoringTopics(b.Image(), "copy")
+	failure, fed := awaitFill(t, b, plan), RestoringTopics(b.Image(), "copy")
 	if !strings.Contains(failure, restorer.ErrNoRoom.Error()) || len(fed) != 1 {
 		t.Fatalf("the restore ended with %q", failure)
 	}
-	if size := b.logs.OpenLog(ident.TopicPartition{TopicID: fed[0].ID}).Size(); size > 0 {
+	if size := b.Logs().OpenLog(ident.TopicPartition{TopicID: fed[0].ID}).Size(); size > 0 {
 		t.Errorf("the restore has written %d bytes", size)
 	}
-	if _, err := b.cancelRestore(t.Context(), operation.Topics{Names: []string{"copy"}}, true); err != nil {
+	if _, err := CancelRestore(b.Broker, t.Context(), operation.Topics{Names: []string{"copy"}}, true); err != nil {
 		t.Fatal(err)
 	}
 
 	leaveFree(disk, 1<<30)
-	if failure := b.awaitFill(t, b.beginRestore(t, args)); failure != "" {
+	if failure := awaitFill(t, b, beginRestore(t, b, args)); failure != "" {
 		t.Fatal(failure)
 	}
-	if err := b.storage.Checkpoint(); err != nil {
+	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree(disk, b.space.LowBelow()-500_000)
-	testenv.Eventually(t, "space to be freed", func() bool { return !b.space.IsLow() })
-	if names := b.trashNames(); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
+	leaveFree(disk, b.Space().LowBelow()-500_000)
+	testenv.Eventually(t, "space to be freed", func() bool { return !b.Space().IsLow() })
+	if names := trashNames(b); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
 		t.Errorf("the trash has %v of %d hidden topics", names, len(b.Image().HiddenTopics))
 	}
 }
 
 // The node loses power in the middle of a fill. The same request then finds the restore, which ends with every record
 // once.
-func TestInterruptedTopicRestore(t *testing.T) {
-	t.Parallel()
+func TestInterruptedTopicRestore(t *testing.T) { simulate(t, testInterruptedTopicRestore) }
+
+func testInterruptedTopicRestore(t *testing.T) {
 	disk, s := vfstest.NewMem(1), storetest.NewMemory()
 	b := startRestoring(t, disk, s)
-	l := b.singleLog(t, "t")
+	l := singleLog(t, b, "t")
 	for _, record := range []string{"a=1", "b=2", "c=3", "d=4"} {
-		b.write(t, l, 0, record)
-		b.flush(t) // each record gets a pack of its own
+		write(t, b, l, 0, record)
+		flush(t, b) // each record gets a pack of its own
 	}
-	args := operation.TopicRestore{Topic: "t", Name: "t", Replace: true, At: b.newestPoint(t, "t")}
-	b.write(t, l, 0, "e=wrong")
-	b.flush(t)
+	args := operation.TopicRestore{Topic: "t", Name: "t", Replace: true, At: newestPoint(t, b, "t")}
+	write(t, b, l, 0, "e=wrong")
+	flush(t, b)
 	first := b
-	isHeld, release := holdRestores(t, s, func() bool { return first.fedBytes() > 0 })
-	begun := b.beginRestore(t, args)
+	isHeld, release := holdRestores(t, s, func() bool { return fedBytes(first) > 0 })
+	begun := beginRestore(t, b, args)
 	testenv.Eventually(t, "a part of the fill", isHeld)
 	reveal := operation.Reveal{ID: begun.ID, Name: "t", Replace: true}
-	if _, err := b.finishRestore(t.Context(), reveal, true); err == nil {
+	if _, err := FinishRestore(b.Broker, t.Context(), reveal, true); err == nil {
 		t.Fatal("a partly filled topic was revealed")
 	}
-	left := disk.CrashMode(rand.New(rand.NewPCG(1, 1)), vfstest.None)
-	disk.PowerOff()
-	_ = b.Close(t.Context())
+	b.PowerOff()
 	release()
 
-	b = startRestoring(t, left, s)
-	b.expectRecords(t, "t", "0:a=1 1:b=2 2:c=3 3:d=4 4:e=wrong")
-	if plan := b.mustRestore(t, args); plan.ID != begun.ID {
+	b = startRestoring(t, b.Disk, s)
+	expectRecords(t, b, "t", "0:a=1 1:b=2 2:c=3 3:d=4 4:e=wrong")
+	if plan := mustRestore(t, b, args); plan.ID != begun.ID {
 		t.Errorf("the restore %s began again as %s", begun.ID, plan.ID)
 	}
-	b.expectRecords(t, "t", "0:a=1 1:b=2 2:c=3 3:d=4")
-	if names := b.trashNames(); !slices.Equal(names, []string{"t"}) {
+	expectRecords(t, b, "t", "0:a=1 1:b=2 2:c=3 3:d=4")
+	if names := trashNames(b); !slices.Equal(names, []string{"t"}) {
 		t.Errorf("the trash has %v", names)
 	}
 }
 
 // A topic that is restored while a node is down keeps its replicas, unless too few of them could be filled.
-func TestRestoreWhileANodeIsDown(t *testing.T) {
-	skipLongScenario(t)
-	t.Parallel()
-	m := reserveCluster(t, 1, 2, 3)
-	m.archive, m.settings = ArchiveOptions{storetest.NewMemory(), fastArchive}, []string{ownArchive}
-	m.start(map[int32]*vfstest.Mem{1: vfstest.NewMem(1), 2: vfstest.NewMem(2), 3: vfstest.NewMem(3)})
-	m.awaitThreeVoters()
-	m.nodes[1].mustCreateOn(t, "t", [][]int32{{1, 2, 3}})
-	m.nodes[1].mustCreateOn(t, "strict", [][]int32{{1, 2, 3}}, "min.insync.replicas=3")
-	m.write("t", 0, "k=v")
-	at := m.nodes[1].newestPoint(t, "t")
-	down := m.nodes[1].Controller()%3 + 1
-	b := m.nodes[down%3+1]
-	disk := m.powerOff(down)
-	m.await("the node to be fenced", func() bool { return b.Image().Brokers[down].Fenced })
+func TestRestoreWhileANodeIsDown(t *testing.T) { simulate(t, testRestoreWhileANodeIsDown) }
 
-	_, err := b.restoreTopic(t.Context(), operation.TopicRestore{Topic: "strict", Name: "other", At: at}, true)
+func testRestoreWhileANodeIsDown(t *testing.T) {
+	m := reserveCluster(t, 1, 2, 3)
+	m.setArchive(storetest.NewMemory(), fastArchive)
+	m.Settings = append(m.Settings, ownArchive)
+	m.Start(1, 2, 3)
+	m.AwaitVoters(3)
+	m.Nodes[1].CreateTopicOn("t", [][]int32{{1, 2, 3}})
+	m.Nodes[1].CreateTopicOn("strict", [][]int32{{1, 2, 3}}, "min.insync.replicas=3")
+	m.write("t", 0, "k=v")
+	at := newestPoint(t, m.Nodes[1], "t")
+	down := m.Nodes[1].Controller()%3 + 1
+	b := m.Nodes[down%3+1]
+	disk := m.PowerOff(down)
+	m.Await("the node to be fenced", func() bool { return b.Image().Brokers[down].Fenced })
+
+	_, err := RestoreTopic(b.Broker, t.Context(), operation.TopicRestore{Topic: "strict", Name: "other", At: at}, true)
 	if !hasCode(err, kerr.PolicyViolation) || len(b.Image().HiddenTopics) > 0 {
 		t.Errorf("a restore that needs three live replicas: %v", err)
 	}
-	plan := b.mustRestore(t, operation.TopicRestore{Topic: "t", Name: "copy", At: at})
+	plan := mustRestore(t, b, operation.TopicRestore{Topic: "t", Name: "copy", At: at})
 	if text := strings.Join(plan.Description, "\n"); !strings.Contains(text, fmt.Sprintf("node %d is down", down)) {
 		t.Errorf("the plan does not name the node:\n%s", text)
 	}
-	m.start(map[int32]*vfstest.Mem{down: disk})
-	m.await("three replicas in the ISR", func() bool { return len(b.Image().Topics["copy"].Partitions[0].ISR) == 3 })
-	m.nodes[down].expectRecords(t, "copy", "0:k=v")
+	m.StartOn(map[int32]*vfstest.Mem{down: disk})
+	m.Await("three replicas in the ISR", func() bool { return len(b.Image().Topics["copy"].Partitions[0].ISR) == 3 })
+	expectRecords(t, m.Nodes[down], "copy", "0:k=v")
 }

@@ -1,9 +1,11 @@
-package broker
+package broker_test
 
 import (
 	"math"
 	"testing"
 	"time"
+
+	. "chronik.dev/chronik/broker"
 
 	"chronik.dev/chronik/broker/budget"
 	"chronik.dev/chronik/broker/cluster/serving"
@@ -35,20 +37,21 @@ func (m *testCluster) appendInTxn(l serving.LeaderLog, producer txn.Producer) {
 
 // Two producers with open transactions are idle. The partition leader aborts the transaction that no coordinator knows,
 // and leaves the other to its coordinator. It aborts neither before the timeout.
-func TestHangingTransaction(t *testing.T) {
-	t.Parallel()
+func TestHangingTransaction(t *testing.T) { simulate(t, testHangingTransaction) }
+
+func testHangingTransaction(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
-	m.awaitThreeVoters()
-	if r := m.nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 3}},
+	m.AwaitVoters(3)
+	if r := m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 3}},
 		false)[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	m.await("the transaction state topic", func() bool { return m.nodes[1].EnsureTransactionTopic(t.Context()) == nil })
+	m.Await("the transaction state topic", func() bool { return m.Nodes[1].EnsureTransactionTopic(t.Context()) == nil })
 	var known txn.Producer
-	m.await("a producer of a transactional id", func() bool {
-		n := m.nodes[1]
-		if _, at := n.FindCoordinator(metadata.TransactionTopic, "known"); m.nodes[at] != nil {
-			n = m.nodes[at]
+	m.Await("a producer of a transactional id", func() bool {
+		n := m.Nodes[1]
+		if _, at := n.FindCoordinator(metadata.TransactionTopic, "known"); m.Nodes[at] != nil {
+			n = m.Nodes[at]
 		}
 		got := make(chan txn.Code, 1)
 		n.Transactions().InitProducerID(budget.Client{}, "known", 60_000, txn.NoProducer,
@@ -58,8 +61,8 @@ func TestHangingTransaction(t *testing.T) {
 			})
 		return <-got == txn.None
 	})
-	n, l := m.leader("t")
-	m.await("the partition in the transaction", func() bool {
+	n, l := m.Leader("t")
+	m.Await("the partition in the transaction", func() bool {
 		got := make(chan txn.Code, 1)
 		n.AddPartitionsToTxn(coordinator.AddPartitionsRequest{
 			ID: "known", Producer: known, Partitions: []ident.PartitionName{{Topic: "t"}},
@@ -78,12 +81,12 @@ func TestHangingTransaction(t *testing.T) {
 		}
 		return false
 	}
-	n.txns.AbortHangingTransactions(time.Now().UnixMilli())
+	n.Txns().AbortHangingTransactions(time.Now().UnixMilli())
 	if !open(lost.ID) || !open(known.ID) {
 		t.Fatal("a transaction was aborted before its timeout")
 	}
-	m.await("the abort of the hanging transaction", func() bool {
-		n.txns.AbortHangingTransactions(time.Now().Add(time.Hour).UnixMilli())
+	m.Await("the abort of the hanging transaction", func() bool {
+		n.Txns().AbortHangingTransactions(time.Now().Add(time.Hour).UnixMilli())
 		return !open(lost.ID)
 	})
 	if !open(known.ID) || l.LastStable() != 1 {

@@ -1,7 +1,9 @@
-package broker
+package broker_test
 
 import (
 	"testing"
+
+	. "chronik.dev/chronik/broker"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -23,10 +25,10 @@ func TestLateMarkerFromPeer(t *testing.T) {
 		"epoch bumped": {ProducerEpoch: 1, EpochBumped: true},
 		"epoch kept":   {Attempt: 1},
 	} {
-		t.Run(name, func(t *testing.T) {
+		simulateCase(t, name, func(t *testing.T) {
 			mem := vfstest.NewMem(1)
 			b := startBroker(t, mem, mem)
-			l := b.mustCreate(t, "t")
+			l := mustCreate(t, b, "t")
 			write := func(epoch, sequence int32) {
 				builder := batch.NewBuilder(batch.None)
 				builder.SetFlags(batch.FlagTransactional)
@@ -48,7 +50,7 @@ func TestLateMarkerFromPeer(t *testing.T) {
 					ProducerId: 7, ProducerEpoch: late.ProducerEpoch, EpochBumped: late.EpochBumped, Attempt: attempt,
 					Commit: true, Partitions: txnrouter.EncodePartitions([]ident.PartitionName{{Topic: "t"}}),
 				}
-				r, err := (&peerHandler{txns: b.txns}).Mark(t.Context(), peer.Node{},
+				r, err := b.PeerHandler().Mark(t.Context(), peer.Node{},
 					&peerpb.MarkRequest{Marks: []*peerpb.Mark{m}})
 				if err != nil {
 					t.Fatal(err)

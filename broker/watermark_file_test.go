@@ -1,4 +1,4 @@
-package broker
+package broker_test
 
 import (
 	"errors"
@@ -11,33 +11,35 @@ import (
 )
 
 // Without a checkpoint, a follower still knows what it must not truncate.
-func TestHighWatermarkSurvivesCrash(t *testing.T) {
+func TestHighWatermarkSurvivesCrash(t *testing.T) { simulate(t, testHighWatermarkSurvivesCrash) }
+
+func testHighWatermarkSurvivesCrash(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 5)
-	n := m.nodes[2]
-	m.await("the high watermark in its file", func() bool {
-		all := n.env.Dir.ReadWatermarks()
+	n := m.Nodes[2]
+	m.Await("the high watermark in its file", func() bool {
+		all := n.Env().Dir.ReadWatermarks()
 		return len(all) == 1 && all[0].Offset == 5
 	})
 	const file = "data/" + datadir.WatermarksFile
-	hint, err := n.disk.Bytes(file)
+	hint, err := n.Disk.Bytes(file)
 	disk := m.powerOffAll(map[int32]*vfstest.Mem{})[2]
 	if err := errors.Join(err, vfs.WriteFile(disk, file, hint)); err != nil { // kill -9 keeps what was not fsynced
 		t.Fatal(err)
 	}
-	alone, err := m.openUnregistered(2, disk)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer alone.stop()
-	l := alone.logs.OpenLogs()[0]
-	if got := alone.watermarks.Load()(l); l.HighWatermark() != 0 || got != 5 {
+	failOnError(t, n.Open(t.Context()))
+	l := n.Logs().OpenLogs()[0]
+	if got := n.Watermarks().Load()(l); l.HighWatermark() != 0 || got != 5 {
 		t.Errorf("high watermark %d in the checkpoint and %d in the file, want 0 and 5", l.HighWatermark(), got)
 	}
 }
 
 // When the Raft state of every node is damaged, no node discards its own.
 func TestDamagedRaftIsKeptWithoutLeader(t *testing.T) {
+	simulate(t, testDamagedRaftIsKeptWithoutLeader)
+}
+
+func testDamagedRaftIsKeptWithoutLeader(t *testing.T) {
 	m := newOrdersCluster(t, "delete")
 	m.produceOrders(0, 1)
 	disks, log := m.powerOffAll(map[int32]*vfstest.Mem{}), m.captureLog()
@@ -45,9 +47,9 @@ func TestDamagedRaftIsKeptWithoutLeader(t *testing.T) {
 		if err := flipBit("data/raft/hardstate.0", "data/raft/hardstate.1")(disk); err != nil {
 			t.Fatal(err)
 		}
-		m.startLater(id, disk)
+		m.StartLater(t.Context(), id, disk)
 	}
-	m.await("three nodes that wait", func() bool { return log.count("keeps its damaged Raft state") >= 3 })
+	m.Await("three nodes that wait", func() bool { return log.count("keeps its damaged Raft state") >= 3 })
 	for id, disk := range disks {
 		for _, name := range disk.Files() {
 			if strings.Contains(name, "quarantine/raft") {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
 // Cluster is a set of nodes that have each other in chronik.peers.
@@ -53,11 +55,16 @@ func (c *Cluster) sharedSettings() []string {
 	if c == nil {
 		return nil
 	}
+	return append([]string{c.PeersSetting()}, c.Settings...)
+}
+
+// PeersSetting returns chronik.peers with the addresses of all nodes, as KEY=VALUE.
+func (c *Cluster) PeersSetting() string {
 	var addresses []string
 	for _, id := range slices.Sorted(maps.Keys(c.Nodes)) {
 		addresses = append(addresses, c.Nodes[id].PeerAddress())
 	}
-	return append([]string{"chronik.peers=" + strings.Join(addresses, ",")}, c.Settings...)
+	return "chronik.peers=" + strings.Join(addresses, ",")
 }
 
 // Start starts nodes concurrently, and returns when they are ready.
@@ -83,6 +90,32 @@ func (c *Cluster) TryStart(ctx context.Context, ids ...int32) error {
 	return errors.Join(errs...)
 }
 
+// StartOn is like Start, but first gives each of the nodes a disk.
+func (c *Cluster) StartOn(disks map[int32]*vfstest.Mem) {
+	c.t.Helper()
+	for id, disk := range disks {
+		c.Nodes[id].Disk = disk
+	}
+	c.Start(slices.Collect(maps.Keys(disks))...)
+}
+
+// StartLater starts a node on a disk in the background. The test must not use the node until wait has returned.
+func (c *Cluster) StartLater(ctx context.Context, id int32, disk *vfstest.Mem) (wait func() error) {
+	n := c.Nodes[id]
+	n.Disk = disk
+	done := make(chan error, 1)
+	go func() { done <- n.TryStart(ctx) }()
+	wait = sync.OnceValue(func() error { return <-done })
+	c.t.Cleanup(func() { _ = wait() }) // the test may leave a node that is still waiting
+	return wait
+}
+
+// PowerOff cuts the power of a node, and returns what is left of its disk.
+func (c *Cluster) PowerOff(id int32) *vfstest.Mem {
+	c.Nodes[id].PowerOff()
+	return c.Nodes[id].Disk
+}
+
 // Running returns the nodes that are running, ordered by node ID.
 func (c *Cluster) Running() (nodes []*Node) {
 	for _, id := range slices.Sorted(maps.Keys(c.Nodes)) {
@@ -91,6 +124,12 @@ func (c *Cluster) Running() (nodes []*Node) {
 		}
 	}
 	return nodes
+}
+
+// Await is like the function Await.
+func (c *Cluster) Await(what string, holds func() bool) {
+	c.t.Helper()
+	Await(c.t, what, holds)
 }
 
 // AwaitAll waits until a condition holds on every running node.
@@ -109,4 +148,11 @@ func (c *Cluster) AwaitVoters(count int) {
 		return len(quorum.GetVoters()) == count && len(quorum.GetVotersOutgoing()) == 0 &&
 			n.Image().LiveBrokers() >= len(c.Running())
 	})
+}
+
+// Without returns a view of the cluster that lacks a node, for the methods that wait.
+func (c *Cluster) Without(id int32) *Cluster {
+	others := &Cluster{Nodes: maps.Clone(c.Nodes), t: c.t}
+	delete(others.Nodes, id)
+	return others
 }

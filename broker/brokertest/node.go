@@ -61,7 +61,7 @@ type Node struct {
 
 	t         testing.TB
 	cluster   *Cluster       // nil for a single node
-	machine   *world.Machine // nil in real time
+	machine   *world.Machine // see simulatedMachine
 	firstPort int            // of the two that are reserved in real time; 0 until one is needed
 	run       *run           // nil while the node is down
 }
@@ -88,11 +88,7 @@ func NewNode(t testing.TB, settings ...string) *Node {
 }
 
 func newNode(t testing.TB, diskSeed uint64, settings []string) *Node {
-	n := &Node{Settings: slices.Clone(settings), Disk: vfstest.NewMem(diskSeed), t: t}
-	if simulation != nil {
-		n.machine = simulation.AddMachine()
-	}
-	return n
+	return &Node{Settings: slices.Clone(settings), Disk: vfstest.NewMem(diskSeed), t: t}
 }
 
 // StartNode is NewNode and Start.
@@ -103,9 +99,14 @@ func StartNode(t testing.TB, settings ...string) *Node {
 	return n
 }
 
+// simulatedMachine returns nil in real time. A node gets its machine when it first needs an address or a clock, because
+// the simulated network has room for fewer machines than some tests start single nodes.
 func (n *Node) simulatedMachine() *world.Machine {
-	if n == nil {
+	if n == nil || simulation == nil {
 		return nil
+	}
+	if n.machine == nil {
+		n.machine = simulation.AddMachine()
 	}
 	return n.machine
 }
@@ -117,8 +118,8 @@ func (n *Node) Address() string { return n.address(world.KafkaPort, 0) }
 func (n *Node) PeerAddress() string { return n.address(world.PeerPort, 1) }
 
 func (n *Node) address(simulatedPort, reservedIndex int) string {
-	if n.machine != nil {
-		return n.machine.Address(simulatedPort)
+	if m := n.simulatedMachine(); m != nil {
+		return m.Address(simulatedPort)
 	}
 	if _, isTest := n.t.(*testing.T); isTest && testing.Short() {
 		n.t.Fatal("a node has a real port under -short; use brokertest.Run, or skip the test")
@@ -129,8 +130,14 @@ func (n *Node) address(simulatedPort, reservedIndex int) string {
 	return fmt.Sprint("127.0.0.1:", n.firstPort+reservedIndex)
 }
 
-// SetClock sets how far the machine's wall clock is ahead. It needs virtual time.
-func (n *Node) SetClock(offset time.Duration) { n.machine.SetClock(offset) }
+// Listen powers on the machine of a node that is down, and listens in its place. It needs virtual time.
+func (n *Node) Listen(address string) (net.Listener, error) {
+	return n.simulatedMachine().PowerOn().Host().Listen("tcp", address)
+}
+
+// SetClock sets how far the machine's wall clock is ahead. It needs virtual time, and a single node without a
+// server needs its first call before the startup.
+func (n *Node) SetClock(offset time.Duration) { n.simulatedMachine().SetClock(offset) }
 
 // IsRunning reports whether the node has been opened, and has been neither shut down nor powered off since.
 func (n *Node) IsRunning() bool { return n.run != nil }
@@ -166,7 +173,10 @@ func (n *Node) Open(ctx context.Context) (err error) {
 		return errors.New("the node is already running")
 	}
 	n.Broker = nil
-	n.run = &run{host: host.OS()}
+	n.run = &run{host: Host()}
+	if n.NewServer != nil {
+		n.simulatedMachine()
+	}
 	if n.machine != nil {
 		n.run.process = n.machine.PowerOn()
 		n.run.host = n.run.process.Host()
@@ -219,7 +229,7 @@ func (n *Node) completeOptions() (broker.Options, error) {
 
 // Register makes an open node ready, and starts its server.
 func (n *Node) Register(ctx context.Context) error {
-	address := "127.0.0.1:9092" // never used in real time, unless there is a server
+	address := "127.0.0.1:9092" // of a node that nothing connects to
 	if n.machine != nil || n.NewServer != nil {
 		address = n.Address()
 	}
@@ -308,7 +318,7 @@ func (n *Node) PowerOff() {
 	if n.run == nil {
 		return
 	}
-	if n.machine != nil {
+	if n.run.process != nil {
 		n.machine.PowerOff()
 	}
 	n.Disk.PowerOff()
