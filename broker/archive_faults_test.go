@@ -27,10 +27,8 @@ import (
 // moveController makes a node the active controller, and so the writer of the archive.
 func (m *testCluster) moveController(to int32) {
 	m.t.Helper()
-	m.Await("a new active controller", func() bool {
-		if from := m.Nodes[m.Nodes[to].Controller()]; from != nil && from.NodeID() != to {
-			_ = from.TransferLeadership(m.t.Context(), to) // repeated until it has worked
-		}
+	m.transferController(to)
+	m.Await("a new writer", func() bool {
 		status, _ := m.Nodes[to].ArchiveStatus()
 		return status.IsWriter
 	})
@@ -363,7 +361,9 @@ func testArchiveRequestsAfterAnElection(t *testing.T) {
 		to := m.Nodes[from.NodeID()%3+1]
 		m.Await("a new active controller", func() bool {
 			_ = from.TransferLeadership(t.Context(), to.NodeID()) // repeated until it has worked
-			return !slices.ContainsFunc(m.Running(), func(b *brokertest.Node) bool { return b.Controller() != to.NodeID() })
+			return !slices.ContainsFunc(m.Running(), func(b *brokertest.Node) bool {
+				return b.Controller() != to.NodeID()
+			})
 		})
 		asked := to
 		if isForwarded {

@@ -210,7 +210,9 @@ func awaitQueuedPoint(t *testing.T, nodes ...*brokertest.Node) {
 	t.Helper()
 	called := time.Now()
 	testenv.Eventually(t, "a point", func() bool {
-		return slices.ContainsFunc(nodes, func(b *brokertest.Node) bool { return b.Archiver().NewestPointTaken().After(called) })
+		return slices.ContainsFunc(nodes, func(b *brokertest.Node) bool {
+			return b.Archiver().NewestPointTaken().After(called)
+		})
 	})
 }
 

@@ -325,7 +325,8 @@ func testArchiveHasOneWriter(t *testing.T) {
 	cloned, _ := clone.Log("t", 0)
 	write(t, clone, cloned, 0, "k=clone")
 	awaitCondition(t, clone, condition.ArchiveStopped, true)
-	if r, err := TakeOverArchive(clone.Broker, t.Context(), struct{}{}, false); err != nil || !r.Needed || r.Manifest == 0 {
+	r, err := TakeOverArchive(clone.Broker, t.Context(), struct{}{}, false)
+	if err != nil || !r.Needed || r.Manifest == 0 {
 		t.Fatalf("the dry run returned %+v, %v", r, err)
 	}
 	if r, err := TakeOverArchive(original.Broker, t.Context(), struct{}{}, true); err != nil || r.Needed {

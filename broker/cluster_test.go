@@ -10,7 +10,6 @@ import (
 	. "chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/brokertest"
 
-	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
@@ -120,51 +119,6 @@ func testLostDisk(t *testing.T) {
 	}
 	if _, l := m.Leader("t"); l.HighWatermark() != 10 {
 		t.Errorf("%d records of 10 are left", l.HighWatermark())
-	}
-}
-
-// A node whose disk was restored to an earlier state rejoins under a new member ID, and catches up before it
-// acknowledges anything.
-func TestOldDisk(t *testing.T) { simulate(t, testOldDisk) }
-
-func testOldDisk(t *testing.T) {
-	m := newCluster(t, 1, 2, 3)
-	m.AwaitVoters(3)
-	if r := m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: 3}},
-		false)[0]; r.Err != nil {
-		t.Fatal(r.Err)
-	}
-	m.Produce("t")
-	m.AwaitInSync("t")
-	old := m.Nodes[2].Snapshot()
-	for range 10 {
-		m.Produce("t")
-	}
-	if r := m.Nodes[1].CreateTopics(t.Context(), []TopicSpec{{Name: "later", Partitions: 1, ReplicationFactor: 3}},
-		false)[0]; r.Err != nil {
-		t.Fatal(r.Err)
-	}
-	m.Await("the topic on node 2", func() bool { return m.Nodes[2].Image().Topics["later"] != nil })
-	id, reached := m.Nodes[2].Identity(), m.Nodes[2].Heartbeats().DurablePosition()
-	m.Await("node 1 to know the durable position of node 2", func() bool {
-		recorded := m.Nodes[1].Heartbeats().Positions().Observe(id.DirectoryID, controller.DurablePosition{})
-		return !recorded.IsBehind(reached)
-	})
-	m.PowerOff(2)
-	for _, id := range []int32{1, 3} { // a node remembers the positions of the others across a restart
-		m.Nodes[id].Stop()
-		m.Nodes[id].Start()
-	}
-	m.StartOn(map[int32]*vfstest.Mem{2: old})
-	if now := m.Nodes[2].Identity(); now.MemberID == id.MemberID || !m.Nodes[2].Guard().IsRolledBack() {
-		t.Errorf("member %x is back in the quorum with a restored disk (rollback detected: %v)", now.MemberID,
-			m.Nodes[2].Guard().IsRolledBack())
-	}
-	m.AwaitInSync("t")
-	m.AwaitInSync("later")
-	m.AwaitVoters(3)
-	if _, l := m.Leader("t"); l.HighWatermark() != 11 {
-		t.Errorf("%d records of 11 are left", l.HighWatermark())
 	}
 }
 

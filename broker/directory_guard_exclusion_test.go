@@ -90,7 +90,8 @@ func testAdmissionRefusals(t *testing.T) {
 			if r := n.Image().Brokers[2]; r != nil && r.Fenced {
 				return false
 			}
-			response, err := n.Membership().HandleJoin(t.Context(), peer.Node{ID: 2, Member: 99, Directory: [16]byte{9}})
+			from := peer.Node{ID: 2, Member: 99, Directory: [16]byte{9}}
+			response, err := n.Membership().HandleJoin(t.Context(), from)
 			return err == nil && strings.Contains(response.GetRefusal(), want)
 		})
 	}

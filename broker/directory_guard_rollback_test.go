@@ -217,9 +217,10 @@ func TestStaggeredSnapshots(t *testing.T) {
 				m.PowerOff(id)
 			}
 			log := m.captureLog()
-			one, two := m.StartLater(t.Context(), order[0], snapshots[order[0]]), m.StartLater(t.Context(), order[1], snapshots[order[1]])
+			start := func(id int32) (wait func() error) { return m.StartLater(t.Context(), id, snapshots[id]) }
+			one, two := start(order[0]), start(order[1])
 			m.Await("the older node waiting", func() bool { return log.count("does not vote") > 0 })
-			if err := errors.Join(m.StartLater(t.Context(), order[2], snapshots[order[2]])(), one(), two()); err != nil {
+			if err := errors.Join(start(order[2])(), one(), two()); err != nil {
 				t.Fatal(err)
 			}
 			for _, n := range m.Running() {

@@ -37,12 +37,7 @@ func testLeaveMovesLeadership(t *testing.T) {
 	m.AwaitVoters(3)
 	id := m.createReplicated("t")
 	n := m.Nodes[id]
-	m.Await("one node leading both", func() bool {
-		if controller := m.Nodes[n.Controller()]; controller != nil {
-			_ = controller.TransferLeadership(t.Context(), id) // repeated until it has worked
-		}
-		return n.Controller() == id
-	})
+	m.transferController(id)
 	if !n.ControlledShutdown(t.Context()) {
 		t.Fatal("the node handed nothing over")
 	}

@@ -121,6 +121,17 @@ func reserveCluster(t *testing.T, ids ...int32) *testCluster {
 	return &testCluster{brokertest.NewCluster(t, ids, "min.insync.replicas=2"), t}
 }
 
+// transferController makes a node the active controller.
+func (m *testCluster) transferController(to int32) {
+	m.t.Helper()
+	m.Await("a new active controller", func() bool {
+		if from := m.Nodes[m.Nodes[to].Controller()]; from != nil && from.IsRunning() && from.NodeID() != to {
+			_ = from.TransferLeadership(m.t.Context(), to) // repeated until it has worked
+		}
+		return m.Nodes[to].Controller() == to
+	})
+}
+
 // newCluster is reserveCluster and Start.
 func newCluster(t *testing.T, ids ...int32) *testCluster {
 	t.Helper()

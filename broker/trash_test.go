@@ -208,7 +208,8 @@ func testTrashGivesWayOnALowDisk(t *testing.T) {
 		t.Errorf("the trash has %v", names)
 	}
 	leaveFree(mem, b.Space().Reserve()/2)
-	if r := b.Trash().RemainsOf(b.Image().Topics["live"], operation.Deletion{}); !strings.Contains(r.Reason, "no room") {
+	r := b.Trash().RemainsOf(b.Image().Topics["live"], operation.Deletion{})
+	if !strings.Contains(r.Reason, "no room") {
 		t.Errorf("preview on a full disk: %+v", r)
 	}
 	if id := mustDelete(t, b, "live"); b.Image().TopicsByID[id] != nil {

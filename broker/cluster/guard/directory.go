@@ -37,7 +37,7 @@ const (
 // The directory itself cannot show any of this; only the other nodes know. So a process probes each member once, and
 // compares what that member has recorded with what the directory held at startup. Until then it exchanges no Raft
 // messages with that member and does not report its own durable position to it. The order of startup is irrelevant: a
-// member that comes up an hour later is probed an hour later.
+// member that comes up an hour later is probed an hour later. See also WitnessTimeout.
 type Directory struct {
 	*node.Env
 	life      *node.Lifecycle
@@ -71,6 +71,7 @@ type Directory struct {
 	suspended    error             // why this member exchanges no Raft messages at all; normally nil
 	suspendedIn  uint32            // the recovery epoch in which an earlier process was suspended
 	bestLog      raftLogEnd        // see tryResume; normally zero
+	witnesses    witnessWait
 }
 
 // NewDirectory creates the guard. Check and StartProbes start it.
@@ -119,6 +120,7 @@ func (g *Directory) StartProbes(ctx context.Context, handler peer.Handler) error
 	// The first round finishes before the handler is installed, so that a copied or foreign directory stops before it
 	// serves another node.
 	g.liftSuspensionAfterRecovery()
+	g.beginWitnessWait()
 	if g.Suspension() == nil {
 		if err := g.probeRound(ctx, true); err != nil {
 			return err
@@ -180,7 +182,11 @@ func (g *Directory) probeRound(ctx context.Context, first bool) error {
 	self := g.meta.Raft().Status()
 	// A learner never campaigns, so it keeps its last leader. A new leader removes it if it has not registered yet.
 	mayExpire := !g.life.IsRegistered() && slices.Contains(self.ConfState.GetLearners(), self.MemberID)
-	results := g.ProbeAll(ctx, g.ProbeTargets(self.Leader == 0 || mayExpire))
+	timeout := ProbeTimeout // the other nodes cannot probe this one until its first round has ended
+	if !first {
+		timeout = g.laterProbeTimeout()
+	}
+	results := g.probeWithin(ctx, timeout, g.ProbeTargets(self.Leader == 0 || mayExpire))
 	if err := errors.Join(g.checkCopy(ctx, results), g.checkForeignCluster(results, first)); err != nil {
 		return err
 	}
@@ -209,7 +215,11 @@ func (g *Directory) ProbeTargets(all bool) []string {
 // ProbeAll probes addresses concurrently. Each response takes effect when it arrives. The results do not include this
 // node's own response.
 func (g *Directory) ProbeAll(ctx context.Context, addresses []string) []ProbeResult {
-	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
+	return g.probeWithin(ctx, ProbeTimeout, addresses)
+}
+
+func (g *Directory) probeWithin(ctx context.Context, timeout time.Duration, addresses []string) []ProbeResult {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request := &peerpb.BeatRequest{NodeId: g.NodeID, DeletionHold: g.deletions.PendingHold()}
 	results := make([]ProbeResult, len(addresses))
@@ -222,6 +232,7 @@ func (g *Directory) ProbeAll(ctx context.Context, addresses []string) []ProbeRes
 				g.clock.ObservePeer(r.Node.ID, sent, r.BeatResponse)
 				g.VerifyResponse(r)
 			}
+			g.observeProbe(r) // after the comparison, which may suspend this member
 			results[i] = r
 		})
 	}
@@ -277,8 +288,11 @@ func (g *Directory) MayExchange(member uint64, address string) bool {
 	if g.suspended != nil {
 		return false
 	}
-	if g.newMember || g.verified[member] {
+	if g.newMember {
 		return true
+	}
+	if g.verified[member] {
+		return g.remainingWaitLocked() == 0
 	}
 	// The caller drops the message, which is safe because Raft retransmits. The probe runs in another goroutine.
 	if address != "" && len(g.requested) < maxRequestedProbes {
