@@ -102,20 +102,24 @@ func TestMirrorStopCopiesOffsets(t *testing.T) {
 			wait 3s
 			suspend g1
 			cluster 1
-			mirror-start t1 --forward-writes=false
-			cut 1 2
-			resume g1
-			wait 2s
-			move-group g1`)
+			mirror-start t1 --forward-writes=false`)
 		// Group g2 still runs on the source, so another instance waits on the target until the link stops.
 		waiting := newGroup("g2", "consumer", s.topics["t1"], s.lastSite())
 		waiting.mayRepeat = true
 		s.startGroup(waiting)
 		defer waiting.stop()
-		time.Sleep(time.Second)
-		if r := s.lastSite().Run("mirror stop --dry-run"); !strings.Contains(r.Stdout, "still run there: g1, g2") {
-			s.failf("the dry run does not name the groups that wait:\n%s", r.Output())
+		checkDryRun := func(command, groups string) {
+			time.Sleep(time.Second)
+			if r := s.lastSite().Run(command + " --dry-run"); !strings.Contains(r.Output(), "run there: "+groups) {
+				s.failf("%s does not say that it admits %s:\n%s", command, groups, r.Output())
+			}
 		}
+		checkDryRun("mirror revert", "g2")
+		s.runScript(`cut 1 2
+			resume g1
+			wait 2s
+			move-group g1`)
+		checkDryRun("mirror stop", "g1, g2")
 		time.AfterFunc(time.Second, s.Reconnect)
 		if r := s.stopMirror(); r.OffsetsBehind || !slices.Contains(r.WaitingGroups, "g2") {
 			s.failf("mirror stop reports %+v, but the offsets could be copied and g2 waits", r)
