@@ -10,6 +10,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/host"
 )
 
 func TestProbeOfNodeThatIsNotReady(t *testing.T) {
@@ -21,7 +22,7 @@ func TestProbeOfNodeThatIsNotReady(t *testing.T) {
 	if err := cfg.Set("chronik.admin.listener", node.Listener.Addr().String(), config.Flag, ""); err != nil {
 		t.Fatal(err)
 	}
-	err := probe(t.Context(), io.Discard, cfg, "/readyz")
+	err := probe(t.Context(), &output.App{Host: host.OS(), Out: io.Discard}, cfg, "/readyz")
 	if output.ExitCode(err) != exit.Failed || !strings.Contains(err.Error(), "recovering") {
 		t.Errorf("got %v", err)
 	}
