@@ -126,7 +126,11 @@ func opError(op string, err error) error {
 		return err
 	}
 	if errno, ok := err.(syscall.Errno); ok {
-		err = os.NewSyscallError(op, errno)
+		call := op
+		if op == "dial" {
+			call = "connect"
+		}
+		err = os.NewSyscallError(call, errno)
 	}
 	return &net.OpError{Op: op, Net: "tcp", Err: err}
 }
