@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/fakeregistry"
+	"chronik.dev/chronik/test/testenv"
 )
 
 const corpusDir = "../../test/fakeregistry/corpus/"
@@ -62,21 +63,23 @@ func nested(number protowire.Number, content string) string {
 }
 
 func TestCorpusWithOneLookupForEachSchema(t *testing.T) {
-	registry := fakeregistry.New()
-	d := decoderFor(t, registry)
-	for _, r := range registry.Records {
-		got := d.Decode(t.Context(), &kgo.Record{Key: r.Key, Value: r.Value})
-		if !fakeregistry.EqualJSON(got.DecodedKey.JSON, r.KeyJSON) ||
-			!fakeregistry.EqualJSON(got.DecodedValue.JSON, r.ValueJSON) {
-			text, _ := json.Marshal(got)
-			t.Errorf("got %s, want %s and %s", text, r.KeyJSON, r.ValueJSON)
+	testenv.StopClock(t, func(t *testing.T) {
+		registry := fakeregistry.New()
+		d := decoderFor(t, registry)
+		for _, r := range registry.Records {
+			got := d.Decode(t.Context(), &kgo.Record{Key: r.Key, Value: r.Value})
+			if !fakeregistry.EqualJSON(got.DecodedKey.JSON, r.KeyJSON) ||
+				!fakeregistry.EqualJSON(got.DecodedValue.JSON, r.ValueJSON) {
+				text, _ := json.Marshal(got)
+				t.Errorf("got %s, want %s and %s", text, r.KeyJSON, r.ValueJSON)
+			}
 		}
-	}
-	for path, n := range registry.TakeRequests() {
-		if n != 1 {
-			t.Errorf("%d requests for %s", n, path)
+		for path, n := range registry.TakeRequests() {
+			if n != 1 {
+				t.Errorf("%d requests for %s", n, path)
+			}
 		}
-	}
+	})
 }
 
 func TestLocalFiles(t *testing.T) {
@@ -149,91 +152,98 @@ const (
 
 // TestValues has cases that other tools are known to get wrong, and malformed and hostile records.
 func TestValues(t *testing.T) {
-	var deep, deepAny string
-	for range 2000 {
-		deep = nested(1, deep)
-		deepAny = nested(2, nested(1, "x/T")+nested(2, deepAny))
-	}
-	for _, c := range []struct{ kind, schema, payload, want string }{
-		{"AVRO", avroList, "\x02\x00", `{"next":{"next":null}}`},
-		{"AVRO", `{"type":"record","name":"a-b.C","fields":[{"name":"x-y","type":"int"}]}`, "\x02", `{"x-y":1}`},
-		{"AVRO", `{"type":"array","items":"int"}`, "\x03\x04\x02\x04\x02\x06\x00", "[1,2,3]"},
-		{"AVRO", `{"type":"long","logicalType":"timestamp-millis"}`, long(1 << 62), "4611686018427387904"},
-		{"AVRO", `{"type":"long","logicalType":"timestamp-nanos"}`, long(-1), "1969-12-31T23:59:59.999999999Z"},
-		{"AVRO", `{"type":"string","logicalType":"date"}`, "\x02a", `"a"`},
-		{"AVRO", `[{"type":"bytes","logicalType":"big-decimal"}]`, "\x00\x06\x02\x7b\x04", `"1.23"`},
-		{"AVRO", `[{"type":"bytes","logicalType":"decimal","scale":2}]`, "\x00\x02a", `"YQ=="`},
-		{"AVRO", `{"type":"bytes","logicalType":"decimal","precision":4,"scale":2}`, "\x7b", `"1.23"`},
-		{"AVRO", `{"type":"fixed","name":"D","size":12,"logicalType":"duration"}`,
-			strings.Repeat("\x01\x00\x00\x00", 3), `{"months":1,"days":1,"milliseconds":1}`},
-		{"AVRO", avroList, "\x02\x04", "malformed for Avro schema 100 (L): field next.next: the union has no"},
-		{"AVRO", avroList, "\x02", "ends early"},
-		{"AVRO", avroList, "\x00abc", "3 of its 4 bytes are left over"},
-		{"AVRO", avroList, strings.Repeat("\x02", 1<<20), "too_large: it is nested"},
-		{"AVRO", `"string"`, long(1 << 40), "it needs 1099511627776 bytes, and 0 remain"},
-		{"AVRO", `"string"`, "\x02\xff", "not UTF-8"},
-		{"AVRO", `{"type":"array","items":"null"}`, long(1 << 60), "it declares"},
-		{"AVRO", `{"type":"array","items":"null"}`, strings.Repeat(long(1<<20), 1000), "too_large"},
-		{"AVRO", strings.Repeat("[", 1<<20), "", "invalid_schema"},
-		{"AVRO", strings.Repeat(" ", 5<<20), "", "it exceeds"},
-		{"PROTOBUF", `syntax = "proto3"; import "confluent/type/decimal.proto"; import "buf/validate/validate.proto";
-			message V { confluent.type.Decimal d = 1 [(confluent.field_meta) = { params: [{ key: "a" }] }]; }`,
-			"\x00" + nested(1, "\x18\x02"), `{"d":{"value":"","precision":0,"scale":2}}`},
-		{"PROTOBUF", `message P { optional group G = 1 { optional int32 a = 2; } extensions 9; }
-			extend P { optional int32 x = 9; }`, "\x00\x0b\x10\x01\x0c\x48\x02", `{"G":{"a":1},"[x]":2}`},
-		{"PROTOBUF", protoMap, "\x04\x00\x00\x08\x01", `{"a":1}`},
-		{"PROTOBUF", protoMap, "\x04\x00\x02\x08\x01", `{"a":1}`},
-		{"PROTOBUF", protoMap, "\x04\x00\x02" + nested(1, "x"), `{"b":"x"}`},
-		{"PROTOBUF", protoTree, "\x00" + nested(2, nested(1, "x/U")+nested(2, "a")), `{"@type":"x/U","value":"YQ=="}`},
-		{"PROTOBUF", protoMapEntry, "\x00" + nested(1, nested(1, "a")+nested(2, "b")), `{"my_tags":{"a":"b"}}`},
-		{"PROTOBUF", protoMapEntry, "\x04\x00\x02\x08\x01", `{"a":1}`},
-		{"PROTOBUF", `message M { repeated MEntry m = 1; message MEntry { option map_entry = true; } }`,
-			"\x00" + nested(1, ""), "invalid_schema"},
-		{"PROTOBUF", protoTree, nested(3, "without indexes"), "indexes"},
-		{"PROTOBUF", protoTree, "\x00" + nested(1, "\x18\x01"), "field children: field name: wire type 0"},
-		{"PROTOBUF", protoTree, "\x00\x1a\xff\xff\xff\xff\x07", "field name: the data ends early"},
-		{"PROTOBUF", protoTree, long(1 << 40), "no valid message indexes"},
-		{"PROTOBUF", protoTree, "\x00" + deep, "too_large: it is nested"},
-		{"PROTOBUF", protoTree, "\x00" + deepAny, "too_large: it is nested"},
-		{"PROTOBUF", protoTree, "\x00" + strings.Repeat("\x0a\x00", 1<<20), "too_large"},
-		{"PROTOBUF", strings.Repeat("message A {", 1<<16), "", "invalid_schema"},
-		{"PROTOBUF", "package google.protobuf; message Timestamp {}", "\x00", "invalid_schema"},
-		{"JSON", "{}", "{\n\"a\": 12345678901234567890}", `{"a":12345678901234567890}`},
-		{"JSON", "{}", `{"a":`, "malformed for JSON schema 100: it is not JSON"},
-		{"JSON", "{}", strings.Repeat("[", 1<<20), "too_large: it is nested"},
-	} {
-		registry := fakeregistry.New()
-		registry.Add(100, c.kind, c.schema)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		got := decodeValue(t, decoderFor(t, registry), frame(100, c.payload))
-		runtime.ReadMemStats(&after)
-		if allocated := after.TotalAlloc - before.TotalAlloc; !strings.Contains(got, c.want) || allocated > 128<<20 {
-			t.Errorf("%.80s, %.20q: got %.300s with %d bytes, want %s", c.schema, c.payload, got, allocated, c.want)
+	testenv.StopClock(t, func(t *testing.T) {
+		var deep, deepAny string
+		for range 2000 {
+			deep = nested(1, deep)
+			deepAny = nested(2, nested(1, "x/T")+nested(2, deepAny))
 		}
-	}
+		for _, c := range []struct{ kind, schema, payload, want string }{
+			{"AVRO", avroList, "\x02\x00", `{"next":{"next":null}}`},
+			{"AVRO", `{"type":"record","name":"a-b.C","fields":[{"name":"x-y","type":"int"}]}`, "\x02", `{"x-y":1}`},
+			{"AVRO", `{"type":"array","items":"int"}`, "\x03\x04\x02\x04\x02\x06\x00", "[1,2,3]"},
+			{"AVRO", `{"type":"long","logicalType":"timestamp-millis"}`, long(1 << 62), "4611686018427387904"},
+			{"AVRO", `{"type":"long","logicalType":"timestamp-nanos"}`, long(-1), "1969-12-31T23:59:59.999999999Z"},
+			{"AVRO", `{"type":"string","logicalType":"date"}`, "\x02a", `"a"`},
+			{"AVRO", `[{"type":"bytes","logicalType":"big-decimal"}]`, "\x00\x06\x02\x7b\x04", `"1.23"`},
+			{"AVRO", `[{"type":"bytes","logicalType":"decimal","scale":2}]`, "\x00\x02a", `"YQ=="`},
+			{"AVRO", `{"type":"bytes","logicalType":"decimal","precision":4,"scale":2}`, "\x7b", `"1.23"`},
+			{"AVRO", `{"type":"fixed","name":"D","size":12,"logicalType":"duration"}`,
+				strings.Repeat("\x01\x00\x00\x00", 3), `{"months":1,"days":1,"milliseconds":1}`},
+			{"AVRO", avroList, "\x02\x04", "malformed for Avro schema 100 (L): field next.next: the union has no"},
+			{"AVRO", avroList, "\x02", "ends early"},
+			{"AVRO", avroList, "\x00abc", "3 of its 4 bytes are left over"},
+			{"AVRO", avroList, strings.Repeat("\x02", 1<<20), "too_large: it is nested"},
+			{"AVRO", `"string"`, long(1 << 40), "it needs 1099511627776 bytes, and 0 remain"},
+			{"AVRO", `"string"`, "\x02\xff", "not UTF-8"},
+			{"AVRO", `{"type":"array","items":"null"}`, long(1 << 60), "it declares"},
+			{"AVRO", `{"type":"array","items":"null"}`, strings.Repeat(long(1<<20), 1000), "too_large"},
+			{"AVRO", strings.Repeat("[", 1<<20), "", "invalid_schema"},
+			{"AVRO", strings.Repeat(" ", 5<<20), "", "it exceeds"},
+			{"PROTOBUF", `syntax = "proto3"; import "confluent/type/decimal.proto";
+				import "buf/validate/validate.proto";
+			message V { confluent.type.Decimal d = 1 [(confluent.field_meta) = { params: [{ key: "a" }] }]; }`,
+				"\x00" + nested(1, "\x18\x02"), `{"d":{"value":"","precision":0,"scale":2}}`},
+			{"PROTOBUF", `message P { optional group G = 1 { optional int32 a = 2; } extensions 9; }
+			extend P { optional int32 x = 9; }`, "\x00\x0b\x10\x01\x0c\x48\x02", `{"G":{"a":1},"[x]":2}`},
+			{"PROTOBUF", protoMap, "\x04\x00\x00\x08\x01", `{"a":1}`},
+			{"PROTOBUF", protoMap, "\x04\x00\x02\x08\x01", `{"a":1}`},
+			{"PROTOBUF", protoMap, "\x04\x00\x02" + nested(1, "x"), `{"b":"x"}`},
+			{"PROTOBUF", protoTree, "\x00" + nested(2, nested(1, "x/U")+nested(2, "a")),
+				`{"@type":"x/U","value":"YQ=="}`},
+			{"PROTOBUF", protoMapEntry, "\x00" + nested(1, nested(1, "a")+nested(2, "b")), `{"my_tags":{"a":"b"}}`},
+			{"PROTOBUF", protoMapEntry, "\x04\x00\x02\x08\x01", `{"a":1}`},
+			{"PROTOBUF", `message M { repeated MEntry m = 1; message MEntry { option map_entry = true; } }`,
+				"\x00" + nested(1, ""), "invalid_schema"},
+			{"PROTOBUF", protoTree, nested(3, "without indexes"), "indexes"},
+			{"PROTOBUF", protoTree, "\x00" + nested(1, "\x18\x01"), "field children: field name: wire type 0"},
+			{"PROTOBUF", protoTree, "\x00\x1a\xff\xff\xff\xff\x07", "field name: the data ends early"},
+			{"PROTOBUF", protoTree, long(1 << 40), "no valid message indexes"},
+			{"PROTOBUF", protoTree, "\x00" + deep, "too_large: it is nested"},
+			{"PROTOBUF", protoTree, "\x00" + deepAny, "too_large: it is nested"},
+			{"PROTOBUF", protoTree, "\x00" + strings.Repeat("\x0a\x00", 1<<20), "too_large"},
+			{"PROTOBUF", strings.Repeat("message A {", 1<<16), "", "invalid_schema"},
+			{"PROTOBUF", "package google.protobuf; message Timestamp {}", "\x00", "invalid_schema"},
+			{"JSON", "{}", "{\n\"a\": 12345678901234567890}", `{"a":12345678901234567890}`},
+			{"JSON", "{}", `{"a":`, "malformed for JSON schema 100: it is not JSON"},
+			{"JSON", "{}", strings.Repeat("[", 1<<20), "too_large: it is nested"},
+		} {
+			registry := fakeregistry.New()
+			registry.Add(100, c.kind, c.schema)
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			got := decodeValue(t, decoderFor(t, registry), frame(100, c.payload))
+			runtime.ReadMemStats(&after)
+			if allocated := after.TotalAlloc - before.TotalAlloc; !strings.Contains(got, c.want) ||
+				allocated > 128<<20 {
+				t.Errorf("%.80s, %.20q: got %.300s with %d bytes, want %s", c.schema, c.payload, got, allocated, c.want)
+			}
+		}
+	})
 }
 
 func TestFrames(t *testing.T) {
-	registry := fakeregistry.New()
-	registry.Responses["/schemas/guids/61616161-6161-6161-6161-616161616161"] = map[string]any{"schema": `"int"`}
-	d := decoderFor(t, registry)
-	guid := kgo.RecordHeader{Key: "__value_schema_id", Value: []byte("\x01" + strings.Repeat("a", 16))}
-	if got := decodeValue(t, d, []byte(long(7)), guid); got != "7" {
-		t.Errorf("with the ID in a header: got %s", got)
-	}
-	if got := decodeValue(t, d, nil, guid); got != "" {
-		t.Errorf("a tombstone: got %s", got)
-	}
-	for value, want := range map[string]string{
-		"": "it is empty", "{}": "plain JSON", "text": "plain text", "\x00\x00": "no valid schema ID",
-		"\x08\x01": "begins with 0x08", string(frame(999, "")): "unknown_schema: unknown schema ID 999",
-		"\x0a\x00": "--value-schema",
-	} {
-		if got := decodeValue(t, d, []byte(value)); !strings.Contains(got, want) {
-			t.Errorf("%q: got %s, want %s", value, got, want)
+	testenv.StopClock(t, func(t *testing.T) {
+		registry := fakeregistry.New()
+		registry.Responses["/schemas/guids/61616161-6161-6161-6161-616161616161"] = map[string]any{"schema": `"int"`}
+		d := decoderFor(t, registry)
+		guid := kgo.RecordHeader{Key: "__value_schema_id", Value: []byte("\x01" + strings.Repeat("a", 16))}
+		if got := decodeValue(t, d, []byte(long(7)), guid); got != "7" {
+			t.Errorf("with the ID in a header: got %s", got)
 		}
-	}
+		if got := decodeValue(t, d, nil, guid); got != "" {
+			t.Errorf("a tombstone: got %s", got)
+		}
+		for value, want := range map[string]string{
+			"": "it is empty", "{}": "plain JSON", "text": "plain text", "\x00\x00": "no valid schema ID",
+			"\x08\x01": "begins with 0x08", string(frame(999, "")): "unknown_schema: unknown schema ID 999",
+			"\x0a\x00": "--value-schema",
+		} {
+			if got := decodeValue(t, d, []byte(value)); !strings.Contains(got, want) {
+				t.Errorf("%q: got %s, want %s", value, got, want)
+			}
+		}
+	})
 }
 
 func FuzzDecode(f *testing.F) {

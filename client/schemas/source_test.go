@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/security/dial"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/test/fakeregistry"
+	"chronik.dev/chronik/test/testenv"
 )
 
 func topicOf(records []*kgo.Record) Source {
@@ -46,39 +47,46 @@ func expectOneMessage(t *testing.T, d *Decoder, want string, code int) {
 }
 
 func TestFailedRegistryGivesOneMessage(t *testing.T) {
-	for _, c := range []struct {
-		status, code int
-		want         string
-	}{
-		{401, exit.Denied, "denied access (HTTP 401); check basic.auth.user.info"},
-		{404, exit.Failed, "check its URL, which must end before /schemas"},
-		{503, exit.Failed, "--schema-topic _schemas and without --schema-registry"},
-		{200, exit.Failed, "something other than a schema"},
-	} {
-		var requests atomic.Int32
-		expectOneMessage(t, decoderFor(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			requests.Add(1)
-			http.Error(w, "<html>hunter2", c.status)
-		})), c.want, c.code)
-		if requests.Load() != 1 {
-			t.Errorf("HTTP %d: %d requests", c.status, requests.Load())
+	testenv.StopClock(t, func(t *testing.T) {
+		for _, c := range []struct {
+			status, code int
+			want         string
+		}{
+			{401, exit.Denied, "denied access (HTTP 401); check basic.auth.user.info"},
+			{404, exit.Failed, "check its URL, which must end before /schemas"},
+			{503, exit.Failed, "--schema-topic _schemas and without --schema-registry"},
+			{200, exit.Failed, "something other than a schema"},
+		} {
+			var requests atomic.Int32
+			expectOneMessage(t, decoderFor(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				requests.Add(1)
+				http.Error(w, "<html>hunter2", c.status)
+			})), c.want, c.code)
+			if requests.Load() != 1 {
+				t.Errorf("HTTP %d: %d requests", c.status, requests.Load())
+			}
 		}
-	}
-	untrusted := httptest.NewTLSServer(fakeregistry.New())
-	defer untrusted.Close()
-	expectOneMessage(t, decoderAt(t, &dial.Dialer{}, untrusted.URL), "ssl.truststore.location", exit.Denied)
-	down := &dial.Dialer{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }}
-	expectOneMessage(t, decoderAt(t, down, "http://a:hunter2@127.0.0.1"), "cannot reach", exit.Unreachable)
+		untrusted := httptest.NewTLSServer(fakeregistry.New())
+		defer untrusted.Close()
+		expectOneMessage(t, decoderAt(t, &dial.Dialer{}, untrusted.URL), "ssl.truststore.location", exit.Denied)
+		down := &dial.Dialer{Dial: func(context.Context, string, string) (net.Conn, error) {
+			return nil,
+				net.ErrClosed
+		}}
+		expectOneMessage(t, decoderAt(t, down, "http://a:hunter2@127.0.0.1"), "cannot reach", exit.Unreachable)
+	})
 }
 
 func TestRegistryWithTheWrongScheme(t *testing.T) {
-	closing := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		panic(http.ErrAbortHandler)
-	}))
-	defer closing.Close()
-	address := closing.Listener.Addr().String()
-	expectOneMessage(t, decoderAt(t, &dial.Dialer{}, "http://"+address), "write https://", exit.Unreachable)
-	expectOneMessage(t, decoderAt(t, &dial.Dialer{}, "https://"+address), "write http://", exit.Unreachable)
+	testenv.StopClock(t, func(t *testing.T) {
+		closing := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			panic(http.ErrAbortHandler)
+		}))
+		defer closing.Close()
+		address := closing.Listener.Addr().String()
+		expectOneMessage(t, decoderAt(t, &dial.Dialer{}, "http://"+address), "write https://", exit.Unreachable)
+		expectOneMessage(t, decoderAt(t, &dial.Dialer{}, "https://"+address), "write http://", exit.Unreachable)
+	})
 }
 
 func TestSilentRegistryIsAskedAgainLater(t *testing.T) {
@@ -101,18 +109,20 @@ func TestSilentRegistryIsAskedAgainLater(t *testing.T) {
 }
 
 func TestKeysThatOnlyLookFramedCauseFewLookups(t *testing.T) {
-	registry := fakeregistry.New()
-	d := decoderFor(t, registry)
-	for id := range 3 * maxMisses {
-		d.Decode(t.Context(), &kgo.Record{Key: frame(1000+id, "abc")})
-		d.cache.retryAt = time.Now().Add(time.Hour)
-	}
-	if n := len(registry.TakeRequests()); n != maxMisses {
-		t.Errorf("%d lookups", n)
-	}
-	if r := registry.Records[0]; !fakeregistry.EqualJSON([]byte(decodeValue(t, d, r.Value)), r.ValueJSON) {
-		t.Error("the keys have prevented the lookup for a value")
-	}
+	testenv.StopClock(t, func(t *testing.T) {
+		registry := fakeregistry.New()
+		d := decoderFor(t, registry)
+		for id := range 3 * maxMisses {
+			d.Decode(t.Context(), &kgo.Record{Key: frame(1000+id, "abc")})
+			d.cache.retryAt = time.Now().Add(time.Hour)
+		}
+		if n := len(registry.TakeRequests()); n != maxMisses {
+			t.Errorf("%d lookups", n)
+		}
+		if r := registry.Records[0]; !fakeregistry.EqualJSON([]byte(decodeValue(t, d, r.Value)), r.ValueJSON) {
+			t.Error("the keys have prevented the lookup for a value")
+		}
+	})
 }
 
 func TestSchemasInTheTopic(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"chronik.dev/chronik/test/testenv"
 )
 
 func loadText(t *testing.T, lines ...string) *Dialer {
@@ -47,45 +49,48 @@ func TestOAuthExtensions(t *testing.T) {
 }
 
 func TestIAMKeys(t *testing.T) {
-	role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"AccessKeyId":"ROLE","SecretAccessKey":"hunter2","Expiration":"2100-01-01T00:00:00Z"}`)
-	}))
-	defer role.Close()
-	const keys = " AWS_ACCESS_KEY_ID=ENV AWS_SECRET_ACCESS_KEY=hunter2"
-	container := " AWS_CONTAINER_CREDENTIALS_FULL_URI=" + role.URL
-	profiles := " AWS_SHARED_CREDENTIALS_FILE=" + writeTempFile(t, "credentials",
-		"[default]\nrole_arn=a\n[p]\naws_access_key_id=PROFILE\naws_secret_access_key=hunter2\n")
-	for _, c := range []struct{ env, options, want string }{
-		{keys, "", `"x-amz-credential":"ENV/`},
-		{keys, "", "/eu-west-1/kafka-cluster/aws4_request"},
-		{keys + profiles, "awsProfileName=p", `"x-amz-credential":"PROFILE/`},
-		{container, "", `"x-amz-credential":"ROLE/`},
-		{keys + profiles + container, "awsProfileName=other", "the profile other is missing"},
-		{profiles + container, "", "has a role_arn"},
-		{"AWS_ACCESS_KEY_ID=ENV" + container, "", "only one of the two keys"},
-		{keys + " AWS_REGION=", "", "set AWS_REGION"},
-		{"", "", "AWS_EC2_METADATA_DISABLED is set"},
-	} {
-		t.Setenv("HOME", t.TempDir())
-		for _, setting := range strings.Fields(`AWS_EC2_METADATA_DISABLED=true AWS_REGION=eu-west-1 AWS_DEFAULT_REGION
+	testenv.StopClock(t, func(t *testing.T) {
+		role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"AccessKeyId":"ROLE","SecretAccessKey":"hunter2","Expiration":"2100-01-01T00:00:00Z"}`)
+		}))
+		defer role.Close()
+		const keys = " AWS_ACCESS_KEY_ID=ENV AWS_SECRET_ACCESS_KEY=hunter2"
+		container := " AWS_CONTAINER_CREDENTIALS_FULL_URI=" + role.URL
+		profiles := " AWS_SHARED_CREDENTIALS_FILE=" + writeTempFile(t, "credentials",
+			"[default]\nrole_arn=a\n[p]\naws_access_key_id=PROFILE\naws_secret_access_key=hunter2\n")
+		for _, c := range []struct{ env, options, want string }{
+			{keys, "", `"x-amz-credential":"ENV/`},
+			{keys, "", "/eu-west-1/kafka-cluster/aws4_request"},
+			{keys + profiles, "awsProfileName=p", `"x-amz-credential":"PROFILE/`},
+			{container, "", `"x-amz-credential":"ROLE/`},
+			{keys + profiles + container, "awsProfileName=other", "the profile other is missing"},
+			{profiles + container, "", "has a role_arn"},
+			{"AWS_ACCESS_KEY_ID=ENV" + container, "", "only one of the two keys"},
+			{keys + " AWS_REGION=", "", "set AWS_REGION"},
+			{"", "", "AWS_EC2_METADATA_DISABLED is set"},
+		} {
+			t.Setenv("HOME", t.TempDir())
+			for _, setting := range strings.Fields(`AWS_EC2_METADATA_DISABLED=true AWS_REGION=eu-west-1
+			AWS_DEFAULT_REGION
 			AWS_ACCESS_KEY_ID AWS_ACCESS_KEY AWS_SECRET_ACCESS_KEY AWS_SECRET_KEY AWS_SESSION_TOKEN AWS_PROFILE
 			AWS_CONFIG_FILE AWS_SHARED_CREDENTIALS_FILE AWS_WEB_IDENTITY_TOKEN_FILE AWS_CONTAINER_CREDENTIALS_FULL_URI
 			AWS_CONTAINER_CREDENTIALS_RELATIVE_URI AWS_CONTAINER_AUTHORIZATION_TOKEN
 			AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE ` + c.env) {
-			name, value, _ := strings.Cut(setting, "=")
-			t.Setenv(name, value)
+				name, value, _ := strings.Cut(setting, "=")
+				t.Setenv(name, value)
+			}
+			d := loadText(t, "security.protocol=SASL_SSL", "sasl.mechanism=AWS_MSK_IAM",
+				"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required "+c.options+";",
+				"sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler")
+			if d.sasl.Name() != "AWS_MSK_IAM" {
+				t.Fatalf("the mechanism is %s", d.sasl.Name())
+			}
+			d.sasl = newIAMMechanism(d.settings.AWSProfile, role.URL) // no request may leave this machine
+			if got := firstMessage(t, d); !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
+				t.Errorf("%+v: got %s", c, got)
+			}
 		}
-		d := loadText(t, "security.protocol=SASL_SSL", "sasl.mechanism=AWS_MSK_IAM",
-			"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required "+c.options+";",
-			"sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler")
-		if d.sasl.Name() != "AWS_MSK_IAM" {
-			t.Fatalf("the mechanism is %s", d.sasl.Name())
-		}
-		d.sasl = newIAMMechanism(d.settings.AWSProfile, role.URL) // no request may leave this machine
-		if got := firstMessage(t, d); !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
-			t.Errorf("%+v: got %s", c, got)
-		}
-	}
+	})
 }
 
 // askRegistry returns the response to a request, or the error.
@@ -105,63 +110,67 @@ func askRegistry(t *testing.T, d *Dialer, ofFlag, ofContext, path string) string
 }
 
 func TestRegistryCredentialsGoOnlyToTheirAddress(t *testing.T) {
-	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if to := r.FormValue("to"); to != "" {
-			http.Redirect(w, r, to, http.StatusFound)
+	testenv.StopClock(t, func(t *testing.T) {
+		echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if to := r.FormValue("to"); to != "" {
+				http.Redirect(w, r, to, http.StatusFound)
+			}
+			fmt.Fprintf(w, "<%s%s>", r.Header.Get("Authorization"), r.Header.Get("target-sr-cluster"))
+		})
+		own, other := httptest.NewServer(echo), httptest.NewServer(echo)
+		defer own.Close()
+		defer other.Close()
+		const user, basic = "basic.auth.user.info=a:b\n", "<Basic YTpi>"
+		const sasl = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=b\n"
+		url := "schema.registry.url=" + own.URL + "\n"
+		for _, c := range []struct{ file, flag, context, path, want string }{
+			{url + user, "", "", "", basic},
+			{url + "schema.registry." + user, own.URL + "/", "", "", basic},
+			{user, "", own.URL, "", basic},
+			{"", strings.Replace(own.URL, "//", "//a:b@", 1), "", "", basic},
+			{url + sasl + "basic.auth.credentials.source=SASL_INHERIT", "", "", "", basic},
+			{url + "bearer.auth.token=T\nbearer.auth.logical.cluster=C", "", "", "", "<Bearer TC>"},
+			{url + "bearer.auth.credentials.source=OAUTHBEARER\nbearer.auth.issuer.endpoint.url=file://" +
+				writeTempFile(t, "token", "T"), "", "", "", "<Bearer T>"},
+			{url + sasl, "", "", "", "<>"},
+			{url + user, other.URL, "", "", "<>"},
+			{url + user, "", other.URL, "", "<>"},
+			{user, other.URL, own.URL, "", "<>"},
+			{url + user, "", "", "/?to=" + other.URL, "which is another address"},
+		} {
+			if got := askRegistry(t, loadText(t, c.file), c.flag, c.context, c.path); !strings.Contains(got, c.want) {
+				t.Errorf("%+v: got %s", c, got)
+			}
 		}
-		fmt.Fprintf(w, "<%s%s>", r.Header.Get("Authorization"), r.Header.Get("target-sr-cluster"))
 	})
-	own, other := httptest.NewServer(echo), httptest.NewServer(echo)
-	defer own.Close()
-	defer other.Close()
-	const user, basic = "basic.auth.user.info=a:b\n", "<Basic YTpi>"
-	const sasl = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=b\n"
-	url := "schema.registry.url=" + own.URL + "\n"
-	for _, c := range []struct{ file, flag, context, path, want string }{
-		{url + user, "", "", "", basic},
-		{url + "schema.registry." + user, own.URL + "/", "", "", basic},
-		{user, "", own.URL, "", basic},
-		{"", strings.Replace(own.URL, "//", "//a:b@", 1), "", "", basic},
-		{url + sasl + "basic.auth.credentials.source=SASL_INHERIT", "", "", "", basic},
-		{url + "bearer.auth.token=T\nbearer.auth.logical.cluster=C", "", "", "", "<Bearer TC>"},
-		{url + "bearer.auth.credentials.source=OAUTHBEARER\nbearer.auth.issuer.endpoint.url=file://" +
-			writeTempFile(t, "token", "T"), "", "", "", "<Bearer T>"},
-		{url + sasl, "", "", "", "<>"},
-		{url + user, other.URL, "", "", "<>"},
-		{url + user, "", other.URL, "", "<>"},
-		{user, other.URL, own.URL, "", "<>"},
-		{url + user, "", "", "/?to=" + other.URL, "which is another address"},
-	} {
-		if got := askRegistry(t, loadText(t, c.file), c.flag, c.context, c.path); !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %s", c, got)
-		}
-	}
 }
 
 func TestCertificateFilesOfLibrdkafka(t *testing.T) {
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprint(w, len(r.TLS.PeerCertificates))
-	}))
-	server.TLS = &tls.Config{ClientAuth: tls.RequestClientCert}
-	server.StartTLS()
-	defer server.Close()
-	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	write := func(name, kind string, der []byte) string {
-		return writeTempFile(t, name, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
-	}
-	certificate := write("0123abcd.0", "CERTIFICATE", server.Certificate().Raw)
-	lines := "\nssl.ca.location=" + filepath.Dir(certificate) + "\nssl.certificate.location=" + certificate +
-		"\nssl.key.location=" + write("key.pem", "PRIVATE KEY", key)
-	d := loadText(t, "security.protocol=ssl", lines, strings.ReplaceAll(lines, "\n", "\nschema.registry."))
-	if got := askRegistry(t, d, server.URL, "", ""); got != "1" {
-		t.Errorf("the registry has got %s certificates", got)
-	}
-	conn, err := d.Open(t.Context(), server.Listener.Addr().String())
-	if err != nil || !d.Authenticates() {
-		t.Fatalf("got %v, and the subject %q", err, d.subject)
-	}
-	_ = conn.Close()
+	testenv.StopClock(t, func(t *testing.T) {
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, len(r.TLS.PeerCertificates))
+		}))
+		server.TLS = &tls.Config{ClientAuth: tls.RequestClientCert}
+		server.StartTLS()
+		defer server.Close()
+		key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+		if err != nil {
+			t.Fatal(err)
+		}
+		write := func(name, kind string, der []byte) string {
+			return writeTempFile(t, name, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
+		}
+		certificate := write("0123abcd.0", "CERTIFICATE", server.Certificate().Raw)
+		lines := "\nssl.ca.location=" + filepath.Dir(certificate) + "\nssl.certificate.location=" + certificate +
+			"\nssl.key.location=" + write("key.pem", "PRIVATE KEY", key)
+		d := loadText(t, "security.protocol=ssl", lines, strings.ReplaceAll(lines, "\n", "\nschema.registry."))
+		if got := askRegistry(t, d, server.URL, "", ""); got != "1" {
+			t.Errorf("the registry has got %s certificates", got)
+		}
+		conn, err := d.Open(t.Context(), server.Listener.Addr().String())
+		if err != nil || !d.Authenticates() {
+			t.Fatalf("got %v, and the subject %q", err, d.subject)
+		}
+		_ = conn.Close()
+	})
 }

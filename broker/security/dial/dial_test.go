@@ -23,6 +23,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/test/testenv"
 )
 
 func writeTempFile(t *testing.T, name, text string) string {
@@ -68,69 +69,73 @@ func listenTLS(t *testing.T, c x509.Certificate, clients tls.ClientAuthType) (ad
 
 // TestCertificates checks that each kind of invalid broker certificate is reported with its remedy.
 func TestCertificates(t *testing.T) {
-	now := time.Now()
-	here := x509.Certificate{
-		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	elsewhere, old := here, here
-	elsewhere.IPAddresses, elsewhere.DNSNames = nil, []string{"db1.example.org"}
-	old.NotAfter = now.Add(-time.Minute)
-	for _, c := range []struct {
-		cert    x509.Certificate
-		more    string // additional lines of the properties file
-		trusted bool
-		want    string // empty if the connection succeeds
-	}{
-		{here, "", true, ""},
-		{here, "", false, "unknown CA (\"CN=itself\"); set ssl.truststore.location"},
-		{elsewhere, "", true, `for a different host: it is valid for "db1.example.org"`},
-		{elsewhere, "ssl.endpoint.identification.algorithm=\n", true, ""},
-		{elsewhere, "ssl.endpoint.identification.algorithm=\n", false, "unknown CA"},
-		{old, "", true, "presented a certificate that is valid from"},
-	} {
-		address, ca := listenTLS(t, c.cert, tls.NoClientCert)
-		if c.trusted {
-			c.more += "ssl.truststore.location=" + writeTempFile(t, "ca.pem", ca) + "\n"
+	testenv.StopClock(t, func(t *testing.T) {
+		now := time.Now()
+		here := x509.Certificate{
+			NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		}
-		d, err := Load(writeTempFile(t, "client.properties", "security.protocol=SSL\n"+c.more), nil)
+		elsewhere, old := here, here
+		elsewhere.IPAddresses, elsewhere.DNSNames = nil, []string{"db1.example.org"}
+		old.NotAfter = now.Add(-time.Minute)
+		for _, c := range []struct {
+			cert    x509.Certificate
+			more    string // additional lines of the properties file
+			trusted bool
+			want    string // empty if the connection succeeds
+		}{
+			{here, "", true, ""},
+			{here, "", false, "unknown CA (\"CN=itself\"); set ssl.truststore.location"},
+			{elsewhere, "", true, `for a different host: it is valid for "db1.example.org"`},
+			{elsewhere, "ssl.endpoint.identification.algorithm=\n", true, ""},
+			{elsewhere, "ssl.endpoint.identification.algorithm=\n", false, "unknown CA"},
+			{old, "", true, "presented a certificate that is valid from"},
+		} {
+			address, ca := listenTLS(t, c.cert, tls.NoClientCert)
+			if c.trusted {
+				c.more += "ssl.truststore.location=" + writeTempFile(t, "ca.pem", ca) + "\n"
+			}
+			d, err := Load(writeTempFile(t, "client.properties", "security.protocol=SSL\n"+c.more), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn, err := d.Open(context.Background(), address)
+			if err == nil {
+				_ = conn.Close()
+			}
+			if c.want == "" && err == nil {
+				continue
+			}
+			if why := d.ExplainRejection(address, err); why == nil || c.want == "" ||
+				!strings.Contains(why.Error(), c.want) ||
+				exit.Code(why) != exit.Denied {
+				t.Errorf("%q, trusted %v: %v, explained as %v; want %q", c.more, c.trusted, err, why, c.want)
+			}
+		}
+	})
+}
+
+// TestClientCertificate checks the error for a missing client certificate, which arrives only after the handshake.
+func TestClientCertificate(t *testing.T) {
+	testenv.StopClock(t, func(t *testing.T) {
+		address, ca := listenTLS(t, x509.Certificate{
+			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+			IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		}, tls.RequireAnyClientCert)
+		d, err := Load(writeTempFile(t, "client.properties", "security.protocol=SSL\nssl.truststore.location="+
+			writeTempFile(t, "ca.pem", ca)), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		conn, err := d.Open(context.Background(), address)
 		if err == nil {
+			_, err = conn.Read(make([]byte, 1))
 			_ = conn.Close()
 		}
-		if c.want == "" && err == nil {
-			continue
+		if why := d.ExplainRejection(address, err); why == nil ||
+			!strings.Contains(why.Error(), "requires a client certificate; set ssl.keystore.location") {
+			t.Errorf("%v, explained as %v", err, why)
 		}
-		if why := d.ExplainRejection(address, err); why == nil || c.want == "" ||
-			!strings.Contains(why.Error(), c.want) ||
-			exit.Code(why) != exit.Denied {
-			t.Errorf("%q, trusted %v: %v, explained as %v; want %q", c.more, c.trusted, err, why, c.want)
-		}
-	}
-}
-
-// TestClientCertificate checks the error for a missing client certificate, which arrives only after the handshake.
-func TestClientCertificate(t *testing.T) {
-	address, ca := listenTLS(t, x509.Certificate{
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}, tls.RequireAnyClientCert)
-	d, err := Load(writeTempFile(t, "client.properties", "security.protocol=SSL\nssl.truststore.location="+
-		writeTempFile(t, "ca.pem", ca)), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	conn, err := d.Open(context.Background(), address)
-	if err == nil {
-		_, err = conn.Read(make([]byte, 1))
-		_ = conn.Close()
-	}
-	if why := d.ExplainRejection(address, err); why == nil ||
-		!strings.Contains(why.Error(), "requires a client certificate; set ssl.keystore.location") {
-		t.Errorf("%v, explained as %v", err, why)
-	}
+	})
 }
 
 // TestClientCertificateRefused checks that an expired client certificate and one from an unknown CA get different
@@ -166,20 +171,22 @@ func TestCertificatesThatJavaAccepts(t *testing.T) {
 
 // TestTokenEndpointWithPrivateCA checks that the trust store in sasl.jaas.config applies to the token endpoint.
 func TestTokenEndpointWithPrivateCA(t *testing.T) {
-	endpoint := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(`{"access_token":"token"}`))
-	}))
-	defer endpoint.Close()
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Certificate().Raw})
-	d, err := Load(writeTempFile(t, "f", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
-		"sasl.oauthbearer.token.endpoint.url="+endpoint.URL+"\nsasl.jaas.config=a.OAuthBearerLoginModule required "+
-		`clientId="me" ssl.truststore.location="`+writeTempFile(t, "ca.pem", string(ca))+`";`), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := d.tokens.get(t.Context()); err != nil || got.Token != "token" {
-		t.Errorf("%q, %v", got.Token, err)
-	}
+	testenv.StopClock(t, func(t *testing.T) {
+		endpoint := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write([]byte(`{"access_token":"token"}`))
+		}))
+		defer endpoint.Close()
+		ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Certificate().Raw})
+		d, err := Load(writeTempFile(t, "f", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
+			"sasl.oauthbearer.token.endpoint.url="+endpoint.URL+"\nsasl.jaas.config=a.OAuthBearerLoginModule required "+
+			`clientId="me" ssl.truststore.location="`+writeTempFile(t, "ca.pem", string(ca))+`";`), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := d.tokens.get(t.Context()); err != nil || got.Token != "token" {
+			t.Errorf("%q, %v", got.Token, err)
+		}
+	})
 }
 
 func TestPassword(t *testing.T) {
@@ -197,37 +204,39 @@ func TestPassword(t *testing.T) {
 }
 
 func TestTokens(t *testing.T) {
-	requests := 0
-	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requests++
-		if id, secret, _ := r.BasicAuth(); id != "me" || secret != "right" {
-			w.WriteHeader(http.StatusUnauthorized)
-			fmt.Fprint(w, `{"error":"invalid_client","error_description":"who?"}`)
-			return
+	testenv.StopClock(t, func(t *testing.T) {
+		requests := 0
+		endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			requests++
+			if id, secret, _ := r.BasicAuth(); id != "me" || secret != "right" {
+				w.WriteHeader(http.StatusUnauthorized)
+				fmt.Fprint(w, `{"error":"invalid_client","error_description":"who?"}`)
+				return
+			}
+			fmt.Fprintf(w, `{"access_token":"for-%s-%s","expires_in":3600}`, r.PostFormValue("grant_type"),
+				r.PostFormValue("scope"))
+		}))
+		defer endpoint.Close()
+		source := &tokenSource{config: config.ClientToken{URL: endpoint.URL, ID: "me", Secret: "right", Scope: "x"}}
+		for range 2 {
+			if got, err := source.get(context.Background()); err != nil || got.Token != "for-client_credentials-x" ||
+				requests != 1 {
+				t.Errorf("%q, %v, %d requests", got.Token, err, requests)
+			}
 		}
-		fmt.Fprintf(w, `{"access_token":"for-%s-%s","expires_in":3600}`, r.PostFormValue("grant_type"),
-			r.PostFormValue("scope"))
-	}))
-	defer endpoint.Close()
-	source := &tokenSource{config: config.ClientToken{URL: endpoint.URL, ID: "me", Secret: "right", Scope: "x"}}
-	for range 2 {
-		if got, err := source.get(context.Background()); err != nil || got.Token != "for-client_credentials-x" ||
-			requests != 1 {
-			t.Errorf("%q, %v, %d requests", got.Token, err, requests)
+		source = &tokenSource{config: config.ClientToken{URL: endpoint.URL, ID: "me", Secret: "wrong"}}
+		if _, err := source.get(context.Background()); err == nil ||
+			!strings.Contains(err.Error(), `did not issue a token: "invalid_client who?"`) ||
+			strings.Contains(err.Error(), "wrong") {
+			t.Error(err)
 		}
-	}
-	source = &tokenSource{config: config.ClientToken{URL: endpoint.URL, ID: "me", Secret: "wrong"}}
-	if _, err := source.get(context.Background()); err == nil ||
-		!strings.Contains(err.Error(), `did not issue a token: "invalid_client who?"`) ||
-		strings.Contains(err.Error(), "wrong") {
-		t.Error(err)
-	}
-	// {"sub":"olga"}
-	source = &tokenSource{
-		config: config.ClientToken{URL: "file://" + writeTempFile(t, "token", "e30.eyJzdWIiOiJvbGdhIn0.x\n")},
-	}
-	if got, err := source.get(context.Background()); err != nil || got.Token != "e30.eyJzdWIiOiJvbGdhIn0.x" ||
-		source.subject() != "olga" {
-		t.Errorf("%q for %q, %v", got.Token, source.subject(), err)
-	}
+		// {"sub":"olga"}
+		source = &tokenSource{
+			config: config.ClientToken{URL: "file://" + writeTempFile(t, "token", "e30.eyJzdWIiOiJvbGdhIn0.x\n")},
+		}
+		if got, err := source.get(context.Background()); err != nil || got.Token != "e30.eyJzdWIiOiJvbGdhIn0.x" ||
+			source.subject() != "olga" {
+			t.Errorf("%q for %q, %v", got.Token, source.subject(), err)
+		}
+	})
 }

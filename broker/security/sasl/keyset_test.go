@@ -19,6 +19,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/test/testenv"
 )
 
 // TestKeyFile: a node logs a missing key file at startup, reads the file once it exists, and keeps its keys if the file
@@ -63,33 +64,35 @@ func TestKeyFile(t *testing.T) {
 
 // TestPrivateCA: the trust store in a listener's JAAS entry applies to the HTTPS request for the issuer's keys.
 func TestPrivateCA(t *testing.T) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	issuer := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: private.Public()}}})
-	}))
-	defer issuer.Close()
-	ca := filepath.Join(t.TempDir(), "ca.pem")
-	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw})
-	if err := os.WriteFile(ca, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for options, want := range map[string]string{
-		`ssl.truststore.type="PEM" ssl.truststore.location="` + ca + `"`: "",
-		``:                                      "name the issuer's CA in sasl.jaas.config",
-		`ssl.truststore.location="missing.pem"`: "missing.pem",
-	} {
-		c := config.New()
-		if err := c.LoadProperties("f", []byte("sasl.enabled.mechanisms=OAUTHBEARER\n"+
-			"sasl.oauthbearer.jwks.endpoint.url="+issuer.URL+"\n"+
-			"listener.name.sasl_ssl.oauthbearer.sasl.jaas.config=a.Module required "+options+";")); err != nil {
+	testenv.StopClock(t, func(t *testing.T) {
+		private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		if err != nil {
 			t.Fatal(err)
 		}
-		keys, err := newKeySet(c.Security("SASL_SSL").Mechanisms[0].OAuth, slog.New(slog.DiscardHandler)).fetch()
-		if (want == "") != (len(keys) == 1) || (err != nil && !strings.Contains(err.Error(), want)) {
-			t.Errorf("%s: %d keys, %v", options, len(keys), err)
+		issuer := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: private.Public()}}})
+		}))
+		defer issuer.Close()
+		ca := filepath.Join(t.TempDir(), "ca.pem")
+		text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw})
+		if err := os.WriteFile(ca, text, 0o600); err != nil {
+			t.Fatal(err)
 		}
-	}
+		for options, want := range map[string]string{
+			`ssl.truststore.type="PEM" ssl.truststore.location="` + ca + `"`: "",
+			``:                                      "name the issuer's CA in sasl.jaas.config",
+			`ssl.truststore.location="missing.pem"`: "missing.pem",
+		} {
+			c := config.New()
+			if err := c.LoadProperties("f", []byte("sasl.enabled.mechanisms=OAUTHBEARER\n"+
+				"sasl.oauthbearer.jwks.endpoint.url="+issuer.URL+"\n"+
+				"listener.name.sasl_ssl.oauthbearer.sasl.jaas.config=a.Module required "+options+";")); err != nil {
+				t.Fatal(err)
+			}
+			keys, err := newKeySet(c.Security("SASL_SSL").Mechanisms[0].OAuth, slog.New(slog.DiscardHandler)).fetch()
+			if (want == "") != (len(keys) == 1) || (err != nil && !strings.Contains(err.Error(), want)) {
+				t.Errorf("%s: %d keys, %v", options, len(keys), err)
+			}
+		}
+	})
 }

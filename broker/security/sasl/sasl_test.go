@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -111,118 +112,128 @@ func TestScram(t *testing.T) {
 }
 
 func TestBearer(t *testing.T) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{
-			Keys: []jose.JSONWebKey{{Key: private.Public(), KeyID: "k1", Algorithm: "ES256"}},
-		})
-	}))
-	defer issuer.Close()
-	cfg := config.OAuth{
-		KeysURL: issuer.URL, Refresh: time.Hour, Skew: 30 * time.Second, Audience: []string{"kafka"}, Issuer: "i",
-		Subject: "sub", Scope: "scope",
-	}
-	w := newAuthenticator(nil, config.Mechanism{Name: config.OAuthBearer, OAuth: cfg})
-	now := time.Now()
-	token := func(key any, id string, change func(*jwt.Claims)) string {
-		signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}},
-			nil)
+	testenv.StopClock(t, func(t *testing.T) {
+		private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := jwt.Claims{
-			Subject: "a", Issuer: "i", Audience: jwt.Audience{"kafka", "x"}, IssuedAt: jwt.NewNumericDate(now),
-			Expiry: jwt.NewNumericDate(now.Add(time.Hour)),
-		}
-		change(&c)
-		text, err := jwt.Signed(signer).Claims(c).Serialize()
+		other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return text
-	}
-	same := func(*jwt.Claims) {}
-	message := func(as, token string) string { return "n," + as + ",\x01auth=Bearer " + token + "\x01other=x\x01\x01" }
-	for name, c := range map[string]struct {
-		message string
-		want    bool
-	}{
-		"right":               {message("", token(private, "k1", same)), true},
-		"as the same user":    {message("a=a", token(private, "k1", same)), true},
-		"as another":          {message("a=b", token(private, "k1", same)), false},
-		"another's signature": {message("", token(other, "k1", same)), false},
-		"unknown key":         {message("", token(private, "k2", same)), false},
-		"expired": {
-			message("", token(private, "k1", func(c *jwt.Claims) {
-				c.Expiry = jwt.NewNumericDate(now.Add(-time.Minute))
-			})), false,
-		},
-		"without an expiry": {message("", token(private, "k1", func(c *jwt.Claims) { c.Expiry = nil })), false},
-		"of another issuer": {message("", token(private, "k1", func(c *jwt.Claims) { c.Issuer = "j" })), false},
-		"for another": {
-			message("", token(private, "k1", func(c *jwt.Claims) { c.Audience = jwt.Audience{"y"} })), false,
-		},
-		"without a user": {message("", token(private, "k1", func(c *jwt.Claims) { c.Subject = " " })), false},
-		"not signed":     {message("", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIn0."), false},
-		"no token":       {"n,,\x01\x01", false},
-		"something else": {"GET /", false},
-	} {
-		b, _ := w.Begin(config.OAuthBearer)
-		answer, user, err := b.Step([]byte(c.message))
-		if got := err == nil && user != nil && user.Name == "a" &&
-			user.Expires.Unix() == now.Add(time.Hour).Unix(); got != c.want {
-			t.Errorf("%s: %v, %v", name, user, err)
+		issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{
+				Keys: []jose.JSONWebKey{{Key: private.Public(), KeyID: "k1", Algorithm: "ES256"}},
+			})
+		}))
+		defer issuer.Close()
+		cfg := config.OAuth{
+			KeysURL: issuer.URL, Refresh: time.Hour, Skew: 30 * time.Second, Audience: []string{"kafka"}, Issuer: "i",
+			Subject: "sub", Scope: "scope",
 		}
-		if user != nil || err != nil {
-			continue
+		w := newAuthenticator(nil, config.Mechanism{Name: config.OAuthBearer, OAuth: cfg})
+		now := time.Now()
+		token := func(key any, id string, change func(*jwt.Claims)) string {
+			signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256,
+				Key: jose.JSONWebKey{Key: key, KeyID: id}},
+				nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := jwt.Claims{
+				Subject: "a", Issuer: "i", Audience: jwt.Audience{"kafka", "x"}, IssuedAt: jwt.NewNumericDate(now),
+				Expiry: jwt.NewNumericDate(now.Add(time.Hour)),
+			}
+			change(&c)
+			text, err := jwt.Signed(signer).Claims(c).Serialize()
+			if err != nil {
+				t.Fatal(err)
+			}
+			return text
 		}
-		var refusal ClientError
-		if _, _, err = b.Step([]byte{1}); !errors.As(err, &refusal) || string(answer) != invalidTokenResponse {
-			t.Errorf("%s: the client got %s, then %v", name, answer, err)
+		same := func(*jwt.Claims) {}
+		message := func(as, token string) string {
+			return "n," + as + ",\x01auth=Bearer " + token + "\x01other=x\x01\x01"
 		}
-	}
+		for name, c := range map[string]struct {
+			message string
+			want    bool
+		}{
+			"right":               {message("", token(private, "k1", same)), true},
+			"as the same user":    {message("a=a", token(private, "k1", same)), true},
+			"as another":          {message("a=b", token(private, "k1", same)), false},
+			"another's signature": {message("", token(other, "k1", same)), false},
+			"unknown key":         {message("", token(private, "k2", same)), false},
+			"expired": {
+				message("", token(private, "k1", func(c *jwt.Claims) {
+					c.Expiry = jwt.NewNumericDate(now.Add(-time.Minute))
+				})), false,
+			},
+			"without an expiry": {message("", token(private, "k1", func(c *jwt.Claims) { c.Expiry = nil })), false},
+			"of another issuer": {message("", token(private, "k1", func(c *jwt.Claims) { c.Issuer = "j" })), false},
+			"for another": {
+				message("", token(private, "k1", func(c *jwt.Claims) { c.Audience = jwt.Audience{"y"} })), false,
+			},
+			"without a user": {message("", token(private, "k1", func(c *jwt.Claims) { c.Subject = " " })), false},
+			"not signed":     {message("", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIn0."), false},
+			"no token":       {"n,,\x01\x01", false},
+			"something else": {"GET /", false},
+		} {
+			b, _ := w.Begin(config.OAuthBearer)
+			answer, user, err := b.Step([]byte(c.message))
+			if got := err == nil && user != nil && user.Name == "a" &&
+				user.Expires.Unix() == now.Add(time.Hour).Unix(); got != c.want {
+				t.Errorf("%s: %v, %v", name, user, err)
+			}
+			if user != nil || err != nil {
+				continue
+			}
+			var refusal ClientError
+			if _, _, err = b.Step([]byte{1}); !errors.As(err, &refusal) || string(answer) != invalidTokenResponse {
+				t.Errorf("%s: the client got %s, then %v", name, answer, err)
+			}
+		}
+	})
 }
 
 // TestSlowIssuer: while a client with an unknown key waits for the issuer, other clients can authenticate.
 func TestSlowIssuer(t *testing.T) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	asked, free := make(chan int, 10), make(chan struct{})
-	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked <- 1; len(asked) > 1 {
-			<-free
+	testenv.StopClock(t, func(t *testing.T) {
+		private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		if err != nil {
+			t.Fatal(err)
 		}
-		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: private.Public(), KeyID: "k1"}}})
-	}))
-	defer issuer.Close()
-	k := newKeySet(config.OAuth{KeysURL: issuer.URL, Refresh: time.Hour}, slog.New(slog.DiscardHandler))
-	if key, err := k.keysFor(jose.Header{KeyID: "k1"}, time.Now()); key == nil {
-		t.Fatal(err)
-	}
-	later, done := time.Now().Add(time.Minute), make(chan error)
-	go func() {
-		_, err := k.keysFor(jose.Header{KeyID: "other"}, later)
-		done <- err
-	}()
-	testenv.Eventually(t, "the second fetch", func() bool { return len(asked) >= 2 })
-	key, err := k.keysFor(jose.Header{KeyID: "k1"}, later)
-	k.mu.Lock()
-	waited := k.refreshDone == nil
-	k.mu.Unlock()
-	if key == nil || waited {
-		t.Errorf("%v, %v; waited: %v", key, err, waited)
-	}
-	close(free)
-	if err := <-done; err == nil {
-		t.Error("a key that the issuer does not have is known")
-	}
+		var asked atomic.Int32
+		blocked, free := make(chan struct{}), make(chan struct{})
+		issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if asked.Add(1) == 2 {
+				close(blocked)
+				<-free
+			}
+			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: private.Public(),
+				KeyID: "k1"}}})
+		}))
+		defer issuer.Close()
+		k := newKeySet(config.OAuth{KeysURL: issuer.URL, Refresh: time.Hour}, slog.New(slog.DiscardHandler))
+		if key, err := k.keysFor(jose.Header{KeyID: "k1"}, time.Now()); key == nil {
+			t.Fatal(err)
+		}
+		later, done := time.Now().Add(time.Minute), make(chan error)
+		go func() {
+			_, err := k.keysFor(jose.Header{KeyID: "other"}, later)
+			done <- err
+		}()
+		<-blocked
+		key, err := k.keysFor(jose.Header{KeyID: "k1"}, later)
+		k.mu.Lock()
+		waited := k.refreshDone == nil
+		k.mu.Unlock()
+		if key == nil || waited {
+			t.Errorf("%v, %v; waited: %v", key, err, waited)
+		}
+		close(free)
+		if err := <-done; err == nil {
+			t.Error("a key that the issuer does not have is known")
+		}
+	})
 }
