@@ -78,56 +78,59 @@ func stateHash(t testing.TB, n *Node) string {
 }
 
 func TestGroupOfOne(t *testing.T) {
-	disk := vfstest.NewMem(1)
-	o := testOptions(disk, true)
-	n := mustStart(t, o)
-	if st := n.Status(); st.Leader != o.MemberID || st.Applied == 0 || fmt.Sprint(st.ConfState.GetVoters()) != "[161]" {
-		t.Fatalf("started as %+v", st)
-	}
-	p := metadata.NewProposer([16]byte{1})
-	mustPropose(t, n, encode(t, p, &metapb.RegisterBroker{NodeId: 7, Incarnation: make([]byte, 16)}))
-	create := encode(t, p, &metapb.CreateTopic{
-		Name: "t", Id: []byte("0123456789abcdef"), Partitions: []*metapb.Assignment{{Replicas: []int32{7}}},
-	})
-	r := mustPropose(t, n, create)
-	if st := n.Status(); r.Index != st.Applied || r.Topic == nil || st.Commit != st.Applied ||
-		st.LastIndex != st.Applied {
-		t.Fatalf("created %+v, status %+v", r, st)
-	}
-	if r, err := n.Propose(t.Context(), encode(t, p, &metapb.DeleteTopic{Id: make([]byte, 16)})); err != nil ||
-		!errors.Is(r.Err, metadata.ErrUnknownTopic) {
-		t.Fatalf("want the rejection as a result, not as an error: %+v, %v", r, err)
-	}
-	if r, err := n.Propose(t.Context(), create); err != nil || !r.Duplicate {
-		t.Fatalf("repeated: %+v, %v", r, err)
-	}
-	was, state := n.Status(), stateHash(t, n)
-	mustStop(t, n)
-	if _, err := n.Propose(t.Context(), create); !errors.Is(err, ErrStopped) {
-		t.Fatalf("stopped: %v", err)
-	}
-	report, err := raftlog.Inspect(raftlog.Options{FS: disk, Dir: testDir, DirID: o.DirID})
-	if err != nil || report.Term != was.Term || report.Vote != was.Vote || report.Commit != was.Commit ||
-		report.Last != was.LastIndex || report.First != was.FirstIndex {
-		t.Fatalf("left %+v, %v; was %+v", report, err, was)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewMem(1)
+		o := testOptions(disk, true)
+		n := mustStart(t, o)
+		if st := n.Status(); st.Leader != o.MemberID || st.Applied == 0 ||
+			fmt.Sprint(st.ConfState.GetVoters()) != "[161]" {
+			t.Fatalf("started as %+v", st)
+		}
+		p := metadata.NewProposer([16]byte{1})
+		mustPropose(t, n, encode(t, p, &metapb.RegisterBroker{NodeId: 7, Incarnation: make([]byte, 16)}))
+		create := encode(t, p, &metapb.CreateTopic{
+			Name: "t", Id: []byte("0123456789abcdef"), Partitions: []*metapb.Assignment{{Replicas: []int32{7}}},
+		})
+		r := mustPropose(t, n, create)
+		if st := n.Status(); r.Index != st.Applied || r.Topic == nil || st.Commit != st.Applied ||
+			st.LastIndex != st.Applied {
+			t.Fatalf("created %+v, status %+v", r, st)
+		}
+		if r, err := n.Propose(t.Context(), encode(t, p, &metapb.DeleteTopic{Id: make([]byte, 16)})); err != nil ||
+			!errors.Is(r.Err, metadata.ErrUnknownTopic) {
+			t.Fatalf("want the rejection as a result, not as an error: %+v, %v", r, err)
+		}
+		if r, err := n.Propose(t.Context(), create); err != nil || !r.Duplicate {
+			t.Fatalf("repeated: %+v, %v", r, err)
+		}
+		was, state := n.Status(), stateHash(t, n)
+		mustStop(t, n)
+		if _, err := n.Propose(t.Context(), create); !errors.Is(err, ErrStopped) {
+			t.Fatalf("stopped: %v", err)
+		}
+		report, err := raftlog.Inspect(raftlog.Options{FS: disk, Dir: testDir, DirID: o.DirID})
+		if err != nil || report.Term != was.Term || report.Vote != was.Vote || report.Commit != was.Commit ||
+			report.Last != was.LastIndex || report.First != was.FirstIndex {
+			t.Fatalf("left %+v, %v; was %+v", report, err, was)
+		}
 
-	o = testOptions(disk, false)
-	n = mustStart(t, o)
-	st := n.Status()
-	if st.Term != was.Term+1 || st.Applied != was.Applied+1 || st.Leader != o.MemberID ||
-		st.ConfState.Equivalent(was.ConfState) != nil {
-		t.Fatalf("restarted as %+v, was %+v", st, was)
-	}
-	if again := o.StateMachine.(*metadata.State); again.Image().Topics["t"] == nil {
-		t.Fatal("the topic is gone")
-	} else if old := strings.Split(state, ":"); strings.HasSuffix(stateHash(t, n), old[1]) {
-		t.Fatal("the hash did not change with the index")
-	}
-	if r, err := n.Propose(t.Context(), create); err != nil || !r.Duplicate {
-		t.Fatalf("repeated after a restart: %+v, %v", r, err)
-	}
-	mustStop(t, n)
+		o = testOptions(disk, false)
+		n = mustStart(t, o)
+		st := n.Status()
+		if st.Term != was.Term+1 || st.Applied != was.Applied+1 || st.Leader != o.MemberID ||
+			st.ConfState.Equivalent(was.ConfState) != nil {
+			t.Fatalf("restarted as %+v, was %+v", st, was)
+		}
+		if again := o.StateMachine.(*metadata.State); again.Image().Topics["t"] == nil {
+			t.Fatal("the topic is gone")
+		} else if old := strings.Split(state, ":"); strings.HasSuffix(stateHash(t, n), old[1]) {
+			t.Fatal("the hash did not change with the index")
+		}
+		if r, err := n.Propose(t.Context(), create); err != nil || !r.Duplicate {
+			t.Fatalf("repeated after a restart: %+v, %v", r, err)
+		}
+		mustStop(t, n)
+	})
 }
 
 // TestKill simulates power loss at random moments while four clients propose. Every resulting disk must start, with all
@@ -191,30 +194,32 @@ func TestKill(t *testing.T) {
 }
 
 func TestSnapshots(t *testing.T) {
-	disk := vfstest.NewMem(1)
-	o := testOptions(disk, true)
-	o.SnapshotEntries = 10
-	n := mustStart(t, o)
-	p := metadata.NewProposer([16]byte{1})
-	for range 35 {
-		mustPropose(t, n, encode(t, p, &metapb.AllocateProducerIds{Count: 10}))
-	}
-	st := n.Status()
-	if st.Snapshots != 3 || st.FirstIndex != 22 || st.SnapshotIndex != 31 {
-		t.Fatalf("after 36 entries: %+v", st)
-	}
-	want := o.StateMachine.(*metadata.State).Image()
-	mustStop(t, n)
-	o = testOptions(disk, false)
-	n = mustStart(t, o)
-	if got := o.StateMachine.(*metadata.State).Image(); got.NextProducerID != want.NextProducerID ||
-		got.Index != want.Index+1 {
-		t.Fatalf("restored %+v, want %+v", got, want)
-	}
-	if n.Report() == nil || len(n.Report().Snapshots) != 2 {
-		t.Fatalf("report %+v", n.Report())
-	}
-	mustStop(t, n)
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewMem(1)
+		o := testOptions(disk, true)
+		o.SnapshotEntries = 10
+		n := mustStart(t, o)
+		p := metadata.NewProposer([16]byte{1})
+		for range 35 {
+			mustPropose(t, n, encode(t, p, &metapb.AllocateProducerIds{Count: 10}))
+		}
+		st := n.Status()
+		if st.Snapshots != 3 || st.FirstIndex != 22 || st.SnapshotIndex != 31 {
+			t.Fatalf("after 36 entries: %+v", st)
+		}
+		want := o.StateMachine.(*metadata.State).Image()
+		mustStop(t, n)
+		o = testOptions(disk, false)
+		n = mustStart(t, o)
+		if got := o.StateMachine.(*metadata.State).Image(); got.NextProducerID != want.NextProducerID ||
+			got.Index != want.Index+1 {
+			t.Fatalf("restored %+v, want %+v", got, want)
+		}
+		if n.Report() == nil || len(n.Report().Snapshots) != 2 {
+			t.Fatalf("report %+v", n.Report())
+		}
+		mustStop(t, n)
+	})
 }
 
 // TestSnapshotWithoutRoom checks that a snapshot that fails for lack of disk space or file descriptors is retried
@@ -259,15 +264,17 @@ func TestSnapshotWithoutRoom(t *testing.T) {
 
 // TestRestarts restarts a member many times. Each startup adds a segment, and snapshots must keep their number low.
 func TestRestarts(t *testing.T) {
-	disk := vfstest.NewMem(1)
-	mustStop(t, mustStart(t, testOptions(disk, true)))
-	for i := range 40 {
-		n := mustStart(t, testOptions(disk, false))
-		if got := n.Report().Segments; got > 2*snapshotAfterSegments {
-			t.Fatalf("start %d: %d segments", i, got)
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewMem(1)
+		mustStop(t, mustStart(t, testOptions(disk, true)))
+		for i := range 40 {
+			n := mustStart(t, testOptions(disk, false))
+			if got := n.Report().Segments; got > 2*snapshotAfterSegments {
+				t.Fatalf("start %d: %d segments", i, got)
+			}
+			mustStop(t, n)
 		}
-		mustStop(t, n)
-	}
+	})
 }
 
 // TestIdle checks that an idle member does not touch the disk for an hour.
@@ -290,61 +297,67 @@ func TestIdle(t *testing.T) {
 
 // TestFailedSync checks that a disk failure fails the proposal and stops the node, even if the disk works again.
 func TestFailedSync(t *testing.T) {
-	faulty := vfstest.NewFaulty(vfstest.NewMem(1))
-	n := mustStart(t, testOptions(faulty, true))
-	faulty.PowerOffAfter(0)
-	data := encode(t, metadata.NewProposer([16]byte{1}), &metapb.AllocateProducerIds{Count: 10})
-	if _, err := n.Propose(t.Context(), data); !errors.Is(err, vfstest.ErrPowerOff) {
-		t.Fatalf("propose: %v", err)
-	}
-	<-n.Failed()
-	faulty.Clear()
-	if _, err := n.Propose(t.Context(), data); !errors.Is(err, vfstest.ErrPowerOff) {
-		t.Fatalf("propose again: %v", err)
-	}
-	if err := n.Stop(); !errors.Is(err, vfstest.ErrPowerOff) {
-		t.Fatalf("stop: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		faulty := vfstest.NewFaulty(vfstest.NewMem(1))
+		n := mustStart(t, testOptions(faulty, true))
+		faulty.PowerOffAfter(0)
+		data := encode(t, metadata.NewProposer([16]byte{1}), &metapb.AllocateProducerIds{Count: 10})
+		if _, err := n.Propose(t.Context(), data); !errors.Is(err, vfstest.ErrPowerOff) {
+			t.Fatalf("propose: %v", err)
+		}
+		<-n.Failed()
+		faulty.Clear()
+		if _, err := n.Propose(t.Context(), data); !errors.Is(err, vfstest.ErrPowerOff) {
+			t.Fatalf("propose again: %v", err)
+		}
+		if err := n.Stop(); !errors.Is(err, vfstest.ErrPowerOff) {
+			t.Fatalf("stop: %v", err)
+		}
+	})
 }
 
 // TestNewerCommand checks that a command of a newer format stops the node, because skipping it would diverge.
 func TestNewerCommand(t *testing.T) {
-	n := mustStart(t, testOptions(vfstest.NewMem(1), true))
-	if _, err := n.Propose(t.Context(), []byte{8, metapb.Format + 1}); !errors.Is(err, metadata.ErrUnsupported) {
-		t.Fatalf("propose: %v", err)
-	}
-	<-n.Failed()
-	if err := n.Stop(); !errors.Is(err, metadata.ErrUnsupported) {
-		t.Fatalf("stop: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := mustStart(t, testOptions(vfstest.NewMem(1), true))
+		if _, err := n.Propose(t.Context(), []byte{8, metapb.Format + 1}); !errors.Is(err, metadata.ErrUnsupported) {
+			t.Fatalf("propose: %v", err)
+		}
+		<-n.Failed()
+		if err := n.Stop(); !errors.Is(err, metadata.ErrUnsupported) {
+			t.Fatalf("stop: %v", err)
+		}
+	})
 }
 
 func TestStartRefuses(t *testing.T) {
-	if _, err := Start(t.Context(), testOptions(vfstest.NewMem(1), false)); !errors.Is(err, raftlog.ErrMissing) {
-		t.Fatalf("empty directory: %v", err)
-	}
-	o := testOptions(vfstest.NewMem(1), true)
-	o.MemberID = 0
-	if _, err := Start(t.Context(), o); err == nil {
-		t.Fatal("member id 0 is accepted")
-	}
-	disk := vfstest.NewMem(1)
-	n := mustStart(t, testOptions(disk, true))
-	if _, err := n.Propose(t.Context(), nil); err == nil {
-		t.Fatal("an empty command is accepted")
-	}
-	if _, err := n.Propose(t.Context(), make([]byte, maxProposal+1)); err == nil {
-		t.Fatal("a huge command is accepted")
-	}
-	mustStop(t, n)
-	o = testOptions(disk, false)
-	o.MemberID++
-	if _, err := Start(t.Context(), o); err == nil || !strings.Contains(err.Error(), "belong") {
-		t.Fatalf("another member's directory: %v", err)
-	}
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := Start(gone, testOptions(disk, false)); err != nil && !errors.Is(err, context.Canceled) {
-		t.Fatalf("start with a canceled context: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := Start(t.Context(), testOptions(vfstest.NewMem(1), false)); !errors.Is(err, raftlog.ErrMissing) {
+			t.Fatalf("empty directory: %v", err)
+		}
+		o := testOptions(vfstest.NewMem(1), true)
+		o.MemberID = 0
+		if _, err := Start(t.Context(), o); err == nil {
+			t.Fatal("member id 0 is accepted")
+		}
+		disk := vfstest.NewMem(1)
+		n := mustStart(t, testOptions(disk, true))
+		if _, err := n.Propose(t.Context(), nil); err == nil {
+			t.Fatal("an empty command is accepted")
+		}
+		if _, err := n.Propose(t.Context(), make([]byte, maxProposal+1)); err == nil {
+			t.Fatal("a huge command is accepted")
+		}
+		mustStop(t, n)
+		o = testOptions(disk, false)
+		o.MemberID++
+		if _, err := Start(t.Context(), o); err == nil || !strings.Contains(err.Error(), "belong") {
+			t.Fatalf("another member's directory: %v", err)
+		}
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := Start(gone, testOptions(disk, false)); err != nil && !errors.Is(err, context.Canceled) {
+			t.Fatalf("start with a canceled context: %v", err)
+		}
+	})
 }

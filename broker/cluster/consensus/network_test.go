@@ -2,10 +2,10 @@ package consensus_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/fnv"
 	"io"
 	"math/rand/v2"
@@ -22,7 +22,9 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/test/sim/world"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -68,9 +70,10 @@ func (c *counter) Hash() uint64 {
 	return h.Sum64()
 }
 
-// member is a quorum member that uses the real peer transport on loopback.
+// member is a quorum member that uses the real peer transport on a simulated network.
 type member struct {
 	t       *testing.T
+	host    host.Host
 	id      uint64
 	disk    *vfstest.Mem
 	address string
@@ -84,24 +87,22 @@ type member struct {
 	served  chan error
 }
 
-func newMember(t *testing.T, id uint64, size int) *member {
-	return &member{t: t, id: id, disk: vfstest.NewMem(id), size: size}
+func newMember(w *world.World, id uint64, size int) *member {
+	return &member{t: w.T, host: w.Host(), id: id, disk: vfstest.NewMem(id), size: size}
 }
 
 func (m *member) self() peer.Node {
 	return peer.Node{ID: int32(m.id), Member: m.id, Directory: [16]byte{byte(m.id)}, ClusterID: "c", Address: m.address}
 }
 
-// start starts the member on its reserved port. mode is "bootstrap", "join" or empty.
+// start starts the member on its previous port, if it has one. mode is "bootstrap", "join" or empty.
 func (m *member) start(mode string, others ...*member) {
 	m.t.Helper()
-	if m.address == "" {
-		m.address = fmt.Sprint("127.0.0.1:", testenv.Ports(m.t, 1))
-	}
-	l, err := net.Listen("tcp", m.address)
+	l, err := m.host.Listen("tcp", cmp.Or(m.address, "127.0.0.1:0"))
 	if err != nil {
 		m.t.Fatal(err)
 	}
+	m.address = l.Addr().String()
 	m.serve(l, mode, others...)
 }
 
@@ -113,7 +114,7 @@ func (m *member) serve(l net.Listener, mode string, others ...*member) {
 		}
 	}
 	m.network = peer.NewNetwork(peer.NetworkOptions{
-		Self: m.self,
+		Self: m.self, Dial: m.host.Dial,
 		OnDisconnect: func(other peer.Node) {
 			ifRunning(func(n *consensus.Node) { n.ReportProcessExit(other.Member) })
 		},
@@ -190,15 +191,15 @@ func (m *member) Backlogs(*peerpb.BacklogsRequest) *peerpb.BacklogsResponse {
 func (m *member) ServeReplicas(peer.Node, peer.Stream) error { return errors.ErrUnsupported }
 
 // startThree bootstraps a single-member quorum, and adds two more members.
-func startThree(t *testing.T, size int) []*member {
-	t.Helper()
-	a, b, c := newMember(t, 1, size), newMember(t, 2, size), newMember(t, 3, size)
+func startThree(w *world.World, size int) []*member {
+	w.Helper()
+	a, b, c := newMember(w, 1, size), newMember(w, 2, size), newMember(w, 3, size)
 	a.start("bootstrap")
 	b.start("join", a)
 	c.start("join", a, b)
 	a.add(b, c)
 	for _, m := range []*member{b, c} {
-		testenv.Eventually(t, "a new member to leave the joint configuration", func() bool {
+		testenv.Eventually(w, "a new member to leave the joint configuration", func() bool {
 			conf := m.node.Status().ConfState
 			return len(conf.GetVoters()) == 3 && len(conf.GetVotersOutgoing()) == 0
 		})
@@ -265,79 +266,86 @@ func waitConverged(t *testing.T, group []*member) {
 // catch up by snapshot when it restarts.
 func TestPorts(t *testing.T) {
 	t.Parallel()
-	group := startThree(t, 1<<20)
-	const each = 60 // more than the 50 after which a snapshot is taken
-	for range group {
-		var leader *member
-		testenv.Eventually(t, "a leader", func() bool {
-			for _, m := range group {
-				if m.node.Status().Leader == m.id {
-					leader = m
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		group := startThree(w, 1<<20)
+		const each = 60 // more than the 50 after which a snapshot is taken
+		for range group {
+			var leader *member
+			testenv.Eventually(t, "a leader", func() bool {
+				for _, m := range group {
+					if m.node.Status().Leader == m.id {
+						leader = m
+					}
 				}
-			}
-			return leader != nil
-		})
-		leader.stop()
-		for range 2 * each {
-			propose(t, group)
-		}
-		var clients sync.WaitGroup
-		clients.Go(func() {
-			for range each {
+				return leader != nil
+			})
+			leader.stop()
+			for range 2 * each {
 				propose(t, group)
 			}
-		})
-		leader.start("", group...)
-		clients.Wait()
-		waitConverged(t, group)
-		if leader.state.restored.Load() < 2 { // the first Restore is of its own snapshot
-			t.Errorf("member %d came back without a snapshot", leader.id)
+			var clients sync.WaitGroup
+			clients.Go(func() {
+				for range each {
+					propose(t, group)
+				}
+			})
+			leader.start("", group...)
+			clients.Wait()
+			waitConverged(t, group)
+			if leader.state.restored.Load() < 2 { // the first Restore is of its own snapshot
+				t.Errorf("member %d came back without a snapshot", leader.id)
+			}
 		}
-	}
-	if got := group[0].state.commands.Load(); got < 9*each {
-		t.Errorf("%d commands of at least %d", got, 9*each)
-	}
-	for _, m := range group {
-		m.stop()
-	}
+		if got := group[0].state.commands.Load(); got < 9*each {
+			t.Errorf("%d commands of at least %d", got, 9*each)
+		}
+		for _, m := range group {
+			m.stop()
+		}
+	})
 }
 
 // TestTamperedSnapshot adds a member whose first snapshots are truncated or corrupted in transit. It must reject those,
 // and install the one that arrives intact.
 func TestTamperedSnapshot(t *testing.T) {
 	t.Parallel()
-	const size = 3 << 20
-	a, b := newMember(t, 1, size), newMember(t, 2, size)
-	a.start("bootstrap")
-	back, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &tamperingProxy{t: t, to: back.Addr().String()}
-	b.address = w.listen()
-	b.serve(back, "join", a)
-	a.add(b)
-	if got := w.snapshots.Load(); got < 3 {
-		t.Errorf("%d snapshots were sent", got)
-	}
-	if got := b.state.restored.Load(); got != 2 { // the first Restore is of its own empty snapshot
-		t.Errorf("%d snapshots were restored", got)
-	}
-	propose(t, []*member{a, b})
-	waitConverged(t, []*member{a, b})
-	b.stop()
-	a.stop()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		const size = 3 << 20
+		a, b := newMember(w, 1, size), newMember(w, 2, size)
+		a.start("bootstrap")
+		back, err := w.Host().Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		proxy := &tamperingProxy{t: t, host: w.Host(), to: back.Addr().String()}
+		b.address = proxy.listen()
+		b.serve(back, "join", a)
+		a.add(b)
+		if got := proxy.snapshots.Load(); got < 3 {
+			t.Errorf("%d snapshots were sent", got)
+		}
+		if got := b.state.restored.Load(); got != 2 { // the first Restore is of its own empty snapshot
+			t.Errorf("%d snapshots were restored", got)
+		}
+		propose(t, []*member{a, b})
+		waitConverged(t, []*member{a, b})
+		b.stop()
+		a.stop()
+	})
 }
 
 // tamperingProxy forwards connections. It truncates the first snapshot, and flips a bit in the second.
 type tamperingProxy struct {
 	t         *testing.T
+	host      host.Host
 	to        string
 	snapshots atomic.Int64
 }
 
 func (w *tamperingProxy) listen() string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := w.host.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -356,7 +364,7 @@ func (w *tamperingProxy) listen() string {
 
 func (w *tamperingProxy) forward(c net.Conn) {
 	defer func() { _ = c.Close() }()
-	o, err := net.Dial("tcp", w.to)
+	o, err := w.host.Dial(w.t.Context(), "tcp", w.to)
 	if err != nil {
 		return // the member is not running
 	}

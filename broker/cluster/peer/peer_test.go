@@ -15,6 +15,7 @@ import (
 
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/internal/host"
+	"chronik.dev/chronik/test/sim/world"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -24,9 +25,26 @@ var sample = Identity{
 	Version:      "v1.2.3",
 }
 
+// testHost is the machine of all nodes: a simulated one in a test, and the real one in a benchmark.
+var testHost = host.OS()
+
+// simulate runs a test in virtual time, so that no timeout of a handshake depends on the speed of the machine. Each
+// test has a process of its own. As a subtest of TestTLS, its nodes use TLS.
+func simulate(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		testHost = w.Host()
+		if strings.HasPrefix(w.Name(), "TestTLS/") {
+			testTLS = newNodeTLS(w.T, newTestCA(w.T, "ca"))
+		}
+		test(w.T)
+	})
+}
+
 func listen(t testing.TB) net.Listener {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := testHost.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,188 +79,194 @@ func startServer(t *testing.T) (s *Server, addr string) {
 }
 
 func TestIdentify(t *testing.T) {
-	s, addr := startServer(t)
-	if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err == nil ||
-		!strings.Contains(err.Error(), "a chronik node is starting there") {
-		t.Errorf("before Attach: %v", err)
-	}
-	s.SetIdentity(sample)
-	got, err := Identify(t.Context(), host.OS().Dial, addr, testTLS)
-	if err != nil || got != sample {
-		t.Errorf("got %+v, %v; want %+v", got, err, sample)
-	}
-	if want := "node 7 of cluster Zm9vYmFyYmF6cXV4 (directory 010200000000000000000000000000ff)"; got.String() != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	simulate(t, func(t *testing.T) {
+		s, addr := startServer(t)
+		if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err == nil ||
+			!strings.Contains(err.Error(), "a chronik node is starting there") {
+			t.Errorf("before Attach: %v", err)
+		}
+		s.SetIdentity(sample)
+		got, err := Identify(t.Context(), testHost.Dial, addr, testTLS)
+		if err != nil || got != sample {
+			t.Errorf("got %+v, %v; want %+v", got, err, sample)
+		}
+		const want = "node 7 of cluster Zm9vYmFyYmF6cXV4 (directory 010200000000000000000000000000ff)"
+		if got.String() != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
 
 // TestGarbage checks that invalid bytes close their own connection and affect no other.
 func TestGarbage(t *testing.T) {
-	s, addr := startServer(t)
-	s.SetIdentity(sample)
-	random := make([]byte, 64<<10)
-	_, _ = rand.Read(random) // never fails, see crypto/rand
-	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	for name, text := range map[string]string{
-		"random":       string(random),
-		"http":         "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-		"kafka":        "\x00\x00\x00\x10\x00\x12\x00\x04\x00\x00\x00\x01\x00\x0fabcdefghijklmno",
-		"long frame":   preface + "\xff\xff\xff\x04\x00\x00\x00\x00\x00" + string(random),
-		"not settings": preface + "\x00\x00\x04\x08\x00\x00\x00\x00\x00\x00\x00\x00\x01",
-	} {
-		c, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		s, addr := startServer(t)
+		s.SetIdentity(sample)
+		random := make([]byte, 64<<10)
+		_, _ = rand.Read(random) // never fails, see crypto/rand
+		const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+		for name, text := range map[string]string{
+			"random":       string(random),
+			"http":         "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+			"kafka":        "\x00\x00\x00\x10\x00\x12\x00\x04\x00\x00\x00\x01\x00\x0fabcdefghijklmno",
+			"long frame":   preface + "\xff\xff\xff\x04\x00\x00\x00\x00\x00" + string(random),
+			"not settings": preface + "\x00\x00\x04\x08\x00\x00\x00\x00\x00\x00\x00\x00\x01",
+		} {
+			c, err := testHost.Dial(t.Context(), "tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = io.WriteString(c, text)                     // the other side may have closed already
+			_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // cannot fail on an open socket
+			_, err = io.Copy(io.Discard, c)                    // until the server closes
+			if ne := net.Error(nil); errors.As(err, &ne) && ne.Timeout() {
+				t.Errorf("%s: the connection stays open", name)
+			}
+			_ = c.Close()
+			if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err != nil {
+				t.Errorf("after %s: %v", name, err)
+			}
 		}
-		_, _ = io.WriteString(c, text)     // the other side may have closed already
-		_ = c.SetReadDeadline(deadline(t)) // cannot fail on an open socket
-		_, err = io.Copy(io.Discard, c)    // until the server closes
-		if ne := net.Error(nil); errors.As(err, &ne) && ne.Timeout() {
-			t.Errorf("%s: the connection stays open", name)
-		}
-		_ = c.Close()
-		if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err != nil {
-			t.Errorf("after %s: %v", name, err)
-		}
-	}
-}
-
-// deadline returns a generous deadline that only ends a test that hangs.
-func deadline(t *testing.T) time.Time {
-	if d, ok := t.Deadline(); ok && time.Until(d) < time.Minute {
-		return d
-	}
-	return time.Now().Add(time.Minute)
+	})
 }
 
 // TestTooLong checks that a request of more than 64 KiB is rejected.
 func TestTooLong(t *testing.T) {
-	s, addr := startServer(t)
-	s.SetIdentity(sample)
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithNoProxy())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	long := &peerpb.IdentifyResponse{Version: strings.Repeat("x", MaxMessage)} // an unknown field to the server
-	err = conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long, &peerpb.IdentifyResponse{})
-	if err == nil || !strings.Contains(err.Error(), "larger than max") {
-		t.Errorf("got %v", err)
-	}
-	long.Version = "a newer node sends more"
-	if err := conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long,
-		&peerpb.IdentifyResponse{}); err != nil {
-		t.Errorf("an unknown field: %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		s, addr := startServer(t)
+		s.SetIdentity(sample)
+		conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+				return testHost.Dial(ctx, "tcp", address)
+			}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = conn.Close() }()
+		long := &peerpb.IdentifyResponse{Version: strings.Repeat("x", MaxMessage)} // an unknown field to the server
+		err = conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long, &peerpb.IdentifyResponse{})
+		if err == nil || !strings.Contains(err.Error(), "larger than max") {
+			t.Errorf("got %v", err)
+		}
+		long.Version = "a newer node sends more"
+		if err := conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long,
+			&peerpb.IdentifyResponse{}); err != nil {
+			t.Errorf("an unknown field: %v", err)
+		}
+	})
 }
 
 // TestShutdown checks that a connection that has sent nothing does not block Shutdown.
 func TestShutdown(t *testing.T) {
-	s := New()
-	s.TLS = testTLS
-	l := listen(t)
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(l) }()
-	c, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	s.SetIdentity(sample)
-	// Once this succeeds, the earlier connection has been accepted too.
-	if _, err := Identify(t.Context(), host.OS().Dial, l.Addr().String(), testTLS); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if err := s.Shutdown(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("Shutdown: %v", err)
-	}
-	if err := <-done; err != nil {
-		t.Errorf("Serve: %v", err)
-	}
-	// gRPC's goroutines close what they hold, each once more
-	// gRPC's goroutines remove the connections when they close them.
-	testenv.Eventually(t, "all connections to close", func() bool { return s.openCount() == 0 })
-	if _, err := Identify(t.Context(), host.OS().Dial, l.Addr().String(), testTLS); err == nil {
-		t.Error("the port still responds")
-	}
+	simulate(t, func(t *testing.T) {
+		s := New()
+		s.TLS = testTLS
+		l := listen(t)
+		done := make(chan error, 1)
+		go func() { done <- s.Serve(l) }()
+		c, err := testHost.Dial(t.Context(), "tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = c.Close() }()
+		s.SetIdentity(sample)
+		// Once this succeeds, the earlier connection has been accepted too.
+		if _, err := Identify(t.Context(), testHost.Dial, l.Addr().String(), testTLS); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		cancel()
+		if err := s.Shutdown(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("Shutdown: %v", err)
+		}
+		if err := <-done; err != nil {
+			t.Errorf("Serve: %v", err)
+		}
+		// gRPC's goroutines remove the connections when they close them.
+		testenv.Eventually(t, "all connections to close", func() bool { return s.openCount() == 0 })
+		if _, err := Identify(t.Context(), testHost.Dial, l.Addr().String(), testTLS); err == nil {
+			t.Error("the port still responds")
+		}
+	})
 }
 
 // TestConnections checks that a connection over the limit is closed, and that a slot is free again once a connection
 // closes or completes its handshake.
 func TestConnections(t *testing.T) {
-	s, addr := startServer(t)
-	s.SetIdentity(sample)
-	for range maxConnections {
-		c, _ := net.Pipe()
-		s.open.add(c)
-	}
-	if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err == nil {
-		t.Error("a connection over the limit was accepted")
-	}
-	s.open.mu.Lock()
-	var nodes []net.Conn
-	for c := range s.open.all {
-		nodes = append(nodes, c)
-	}
-	s.open.mu.Unlock()
-	if !s.open.promoteToMember(nodes[0]) || s.open.promoteToMember(nodes[0]) {
-		t.Error("a connection must be promoted exactly once")
-	}
-	if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err != nil {
-		t.Errorf("a member's connection still counts against the limit for other clients: %v", err)
-	}
-	s.open.mu.Lock()
-	var one net.Conn
-	for one = range s.open.all {
-		break
-	}
-	s.open.mu.Unlock()
-	s.open.remove(one)
-	if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err != nil {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		s, addr := startServer(t)
+		s.SetIdentity(sample)
+		for range maxConnections {
+			c, _ := net.Pipe()
+			s.open.add(c)
+		}
+		if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err == nil {
+			t.Error("a connection over the limit was accepted")
+		}
+		s.open.mu.Lock()
+		var nodes []net.Conn
+		for c := range s.open.all {
+			nodes = append(nodes, c)
+		}
+		s.open.mu.Unlock()
+		if !s.open.promoteToMember(nodes[0]) || s.open.promoteToMember(nodes[0]) {
+			t.Error("a connection must be promoted exactly once")
+		}
+		if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err != nil {
+			t.Errorf("a member's connection still counts against the limit for other clients: %v", err)
+		}
+		s.open.mu.Lock()
+		var one net.Conn
+		for one = range s.open.all {
+			break
+		}
+		s.open.mu.Unlock()
+		s.open.remove(one)
+		if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestAskStrangers checks that Identify fails for anything that is not a chronik node.
 func TestAskStrangers(t *testing.T) {
-	closed := listen(t)
-	_ = closed.Close()
-	if _, err := Identify(t.Context(), host.OS().Dial, closed.Addr().String(), testTLS); err == nil ||
-		!strings.Contains(err.Error(), "refused") {
-		t.Errorf("closed port: %v", err)
-	}
-	talker := listen(t)
-	go func() {
-		for {
-			c, err := talker.Accept()
-			if err != nil {
-				return
-			}
-			_, _ = io.WriteString(c, "220 mail.example ESMTP\r\n") // the client may be gone
-			_ = c.Close()
+	simulate(t, func(t *testing.T) {
+		closed := listen(t)
+		_ = closed.Close()
+		if _, err := Identify(t.Context(), testHost.Dial, closed.Addr().String(), testTLS); err == nil ||
+			!strings.Contains(err.Error(), "refused") {
+			t.Errorf("closed port: %v", err)
 		}
-	}()
-	if _, err := Identify(t.Context(), host.OS().Dial, talker.Addr().String(), testTLS); err == nil {
-		t.Error("a mail server was identified as a node")
-	}
-	// The kernel accepts the connection, but nothing responds.
-	mute := listen(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := Identify(ctx, host.OS().Dial, mute.Addr().String(), testTLS); err == nil {
-		t.Error("a silent port was identified as a node")
-	}
-	other := grpc.NewServer()
-	l := listen(t)
-	go func() { _ = other.Serve(l) }()
-	defer other.Stop()
-	if _, err := Identify(t.Context(), host.OS().Dial, l.Addr().String(), testTLS); err == nil ||
-		!strings.Contains(err.Error(), "Unimplemented") {
-		t.Errorf("another gRPC server: %v", err)
-	}
+		talker := listen(t)
+		go func() {
+			for {
+				c, err := talker.Accept()
+				if err != nil {
+					return
+				}
+				_, _ = io.WriteString(c, "220 mail.example ESMTP\r\n") // the client may be gone
+				_ = c.Close()
+			}
+		}()
+		if _, err := Identify(t.Context(), testHost.Dial, talker.Addr().String(), testTLS); err == nil {
+			t.Error("a mail server was identified as a node")
+		}
+		// The kernel accepts the connection, but nothing responds.
+		mute := listen(t)
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if _, err := Identify(ctx, testHost.Dial, mute.Addr().String(), testTLS); err == nil {
+			t.Error("a silent port was identified as a node")
+		}
+		other := grpc.NewServer()
+		l := listen(t)
+		go func() { _ = other.Serve(l) }()
+		defer other.Stop()
+		if _, err := Identify(t.Context(), testHost.Dial, l.Addr().String(), testTLS); err == nil ||
+			!strings.Contains(err.Error(), "Unimplemented") {
+			t.Errorf("another gRPC server: %v", err)
+		}
+	})
 }
 
 func TestParse(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,7 +19,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"chronik.dev/chronik/broker/cluster/peerpb"
-	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/test/testenv"
 )
 
@@ -103,8 +101,7 @@ func newNodeTLS(t testing.TB, a *Authority) *TLS {
 
 // TestTLS repeats the other tests with TLS.
 func TestTLS(t *testing.T) {
-	testTLS = newNodeTLS(t, newTestCA(t, "ca"))
-	defer func() { testTLS = nil }()
+	t.Parallel()
 	for name, test := range map[string]func(*testing.T){
 		"Identify": TestIdentify, "Garbage": TestGarbage, "Shutdown": TestShutdown, "Messages": TestMessages,
 		"Calls": TestCalls, "Replicas": TestReplicas,
@@ -118,34 +115,36 @@ func TestTLS(t *testing.T) {
 // TestTLSRefused checks that both sides learn why a TLS handshake failed, for Identify and for the peer handshake, and
 // that the failure is not reported as an exited process.
 func TestTLSRefused(t *testing.T) {
-	ours, theirs := newTestCA(t, "ours"), newTestCA(t, "theirs")
-	good := newNodeTLS(t, ours)
-	// by this clock, the certificate has not expired yet
-	early := func() time.Time { return time.Now().Add(-45 * time.Minute) }
-	past, err := NewAuthority("ours", time.Now().Add(-3*time.Hour), time.Now().Add(-30*time.Minute))
-	if err != nil {
-		t.Fatal(err)
-	}
-	trusting := newTLS(t, writeTLSFiles(t, t.TempDir(), "good", ours, ours, past), slog.New(slog.DiscardHandler),
-		time.Now)
-	expired := newTLS(t, writeTLSFiles(t, t.TempDir(), "old", past, past, ours), slog.New(slog.DiscardHandler), early)
-	for name, c := range map[string]struct {
-		client, server    *TLS
-		clientGot, logged string
-	}{
-		"plain text to TLS": {nil, good, "accepts only TLS", "accepts only TLS"},
-		"TLS to plain text": {good, nil, "the other side uses plaintext", "uses plaintext with other nodes"},
-		"server of another CA": {
-			good, newNodeTLS(t, theirs), `certificate \"CN=node\" is not signed by a CA in`, "bad certificate",
-		},
-		"client of another CA": {
-			newTLS(t, writeTLSFiles(t, t.TempDir(), "x", theirs, theirs, ours), slog.New(slog.DiscardHandler),
-				time.Now), good, "unknown certificate authority", "is not signed by a CA in",
-		},
-		"server that has expired": {trusting, expired, `certificate \"CN=old\" expired at`, "bad certificate"},
-		"client that has expired": {expired, trusting, "expired certificate", "expired at"},
-	} {
-		t.Run(name, func(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		ours, theirs := newTestCA(t, "ours"), newTestCA(t, "theirs")
+		good := newNodeTLS(t, ours)
+		// by this clock, the certificate has not expired yet
+		early := func() time.Time { return time.Now().Add(-45 * time.Minute) }
+		past, err := NewAuthority("ours", time.Now().Add(-3*time.Hour), time.Now().Add(-30*time.Minute))
+		if err != nil {
+			t.Fatal(err)
+		}
+		trusting := newTLS(t, writeTLSFiles(t, t.TempDir(), "good", ours, ours, past), slog.New(slog.DiscardHandler),
+			time.Now)
+		expired := newTLS(t, writeTLSFiles(t, t.TempDir(), "old", past, past, ours), slog.New(slog.DiscardHandler),
+			early)
+		for name, c := range map[string]struct {
+			client, server    *TLS
+			clientGot, logged string
+		}{
+			"plain text to TLS": {nil, good, "accepts only TLS", "accepts only TLS"},
+			"TLS to plain text": {good, nil, "the other side uses plaintext", "uses plaintext with other nodes"},
+			"server of another CA": {
+				good, newNodeTLS(t, theirs), `certificate \"CN=node\" is not signed by a CA in`, "bad certificate",
+			},
+			"client of another CA": {
+				newTLS(t, writeTLSFiles(t, t.TempDir(), "x", theirs, theirs, ours), slog.New(slog.DiscardHandler),
+					time.Now), good, "unknown certificate authority", "is not signed by a CA in",
+			},
+			"server that has expired": {trusting, expired, `certificate \"CN=old\" expired at`, "bad certificate"},
+			"client that has expired": {expired, trusting, "expired certificate", "expired at"},
+		} {
+			t.Log(name)
 			log := &logBuffer{}
 			a, b := newNode(t, 1, "c"), newNode(t, 2, "c")
 			b.kill()
@@ -163,7 +162,7 @@ func TestTLSRefused(t *testing.T) {
 			}
 			log.waitFor(t, c.logged)
 			b.server.rejections.all = map[string]bool{}
-			if _, err := Identify(t.Context(), host.OS().Dial, b.Address, c.client); err == nil ||
+			if _, err := Identify(t.Context(), testHost.Dial, b.Address, c.client); err == nil ||
 				!strings.Contains(err.Error(), want) {
 				t.Errorf("Identify: %v", err)
 			}
@@ -173,27 +172,27 @@ func TestTLSRefused(t *testing.T) {
 			if len(a.lost) > 0 || len(b.steps) > 0 {
 				t.Errorf("%d times lost, %d messages arrived", len(a.lost), len(b.steps))
 			}
-		})
-	}
+		}
+	})
 }
 
 // TestTLSOptional checks that nodes can connect while a cluster enables TLS, and that they encrypt if both have it.
 func TestTLSOptional(t *testing.T) {
-	ca := newTestCA(t, "ca")
-	strict, both := newNodeTLS(t, ca), newNodeTLS(t, ca)
-	both.Optional = true
-	for name, c := range map[string]struct {
-		client, server *TLS
-		encrypted      bool
-	}{
-		"plain text to either": {nil, both, false},
-		"either to plain text": {both, nil, false},
-		"either to either":     {both, both, true},
-		"either to TLS":        {both, strict, true},
-		"TLS to either":        {strict, both, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			defer func() { testTLS = nil }()
+	simulate(t, func(t *testing.T) {
+		ca := newTestCA(t, "ca")
+		strict, both := newNodeTLS(t, ca), newNodeTLS(t, ca)
+		both.Optional = true
+		for name, c := range map[string]struct {
+			client, server *TLS
+			encrypted      bool
+		}{
+			"plain text to either": {nil, both, false},
+			"either to plain text": {both, nil, false},
+			"either to either":     {both, both, true},
+			"either to TLS":        {both, strict, true},
+			"TLS to either":        {strict, both, true},
+		} {
+			t.Log(name)
 			testTLS = c.server
 			b := newNode(t, 2, "c")
 			b.server.SetIdentity(Identity{NodeID: 2, ClusterID: "c", MemberID: 2})
@@ -207,11 +206,11 @@ func TestTLSOptional(t *testing.T) {
 			if _, secure := conn.(tlsConn); secure != c.encrypted {
 				t.Errorf("encrypted: %v", secure)
 			}
-			if id, err := Identify(t.Context(), host.OS().Dial, b.Address, c.client); err != nil || id.NodeID != 2 {
+			if id, err := Identify(t.Context(), testHost.Dial, b.Address, c.client); err != nil || id.NodeID != 2 {
 				t.Errorf("Identify: %v, %v", id, err)
 			}
-		})
-	}
+		}
+	})
 }
 
 // serverName returns the common name in the certificate that node to presents.
@@ -227,59 +226,61 @@ func serverName(t *testing.T, n *node, to *node) string {
 
 // TestRotation replaces the certificate, key and CA of a running node, one file at a time.
 func TestRotation(t *testing.T) {
-	before, after := newTestCA(t, "before"), newTestCA(t, "after")
-	log := &logBuffer{}
-	dirs := []string{t.TempDir(), t.TempDir()}
-	nodes := make([]*node, 2)
-	for i := range nodes {
-		testTLS = newTLS(t, writeTLSFiles(t, dirs[i], "first", before, before), log.logger(), time.Now)
-		nodes[i] = newNode(t, int32(i+1), "c")
-		nodes[i].replicas = func(s Stream) error { _, err := s.Recv(); return err }
-	}
-	testTLS = nil
-	a, b := nodes[0], nodes[1]
-	a.network.AddNode(b.Node)
-	a.network.Send([]*raftpb.Message{a.message(b, 1)})
-	receive(t, b.steps)
-	if got := serverName(t, a, b); got != "first" {
-		t.Errorf("at first, the certificate of %s", got)
-	}
-	cert, key, err := before.Issue("second")
-	if err != nil {
-		t.Fatal(err)
-	}
-	writeFile(t, filepath.Join(dirs[1], "cert.pem"), cert)
-	if got := serverName(t, a, b); got != "first" {
-		t.Errorf("without its key, the certificate of %s", got)
-	}
-	log.waitFor(t, "keeping the previous one")
-	writeFile(t, filepath.Join(dirs[1], "key.pem"), key)
-	if got := serverName(t, a, b); got != "second" {
-		t.Errorf("then the certificate of %s", got)
-	}
-	// Rotate the CA: first all nodes trust the new one, then all use it, and then the old one is removed.
-	for _, dir := range dirs {
-		writeFile(t, filepath.Join(dir, "ca.pem"), append(bytes.Clone(before.Cert), after.Cert...))
-	}
-	for i, dir := range dirs {
-		writeTLSFiles(t, dir, "third", after, before, after)
-		if got, want := serverName(t, a, b), []string{"second", "third"}[i]; got != want {
-			t.Errorf("while CAs change, the certificate of %s, want %s", got, want)
+	simulate(t, func(t *testing.T) {
+		before, after := newTestCA(t, "before"), newTestCA(t, "after")
+		log := &logBuffer{}
+		dirs := []string{t.TempDir(), t.TempDir()}
+		nodes := make([]*node, 2)
+		for i := range nodes {
+			testTLS = newTLS(t, writeTLSFiles(t, dirs[i], "first", before, before), log.logger(), time.Now)
+			nodes[i] = newNode(t, int32(i+1), "c")
+			nodes[i].replicas = func(s Stream) error { _, err := s.Recv(); return err }
 		}
-	}
-	for _, dir := range dirs {
-		writeFile(t, filepath.Join(dir, "ca.pem"), after.Cert)
-	}
-	if got := serverName(t, a, b); got != "third" {
-		t.Errorf("with the new CA, the certificate of %s", got)
-	}
-	if _, err := Identify(t.Context(), host.OS().Dial, b.Address, newNodeTLS(t, before)); err == nil {
-		t.Error("the old CA is still trusted")
-	}
-	a.network.Send([]*raftpb.Message{a.message(b, 2)})
-	if m := receive(t, b.steps); m.GetIndex() != 2 || len(a.lost) > 0 {
-		t.Errorf("the existing connection: %v, %d times lost", m, len(a.lost))
-	}
+		testTLS = nil
+		a, b := nodes[0], nodes[1]
+		a.network.AddNode(b.Node)
+		a.network.Send([]*raftpb.Message{a.message(b, 1)})
+		receive(t, b.steps)
+		if got := serverName(t, a, b); got != "first" {
+			t.Errorf("at first, the certificate of %s", got)
+		}
+		cert, key, err := before.Issue("second")
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeFile(t, filepath.Join(dirs[1], "cert.pem"), cert)
+		if got := serverName(t, a, b); got != "first" {
+			t.Errorf("without its key, the certificate of %s", got)
+		}
+		log.waitFor(t, "keeping the previous one")
+		writeFile(t, filepath.Join(dirs[1], "key.pem"), key)
+		if got := serverName(t, a, b); got != "second" {
+			t.Errorf("then the certificate of %s", got)
+		}
+		// Rotate the CA: first all nodes trust the new one, then all use it, and then the old one is removed.
+		for _, dir := range dirs {
+			writeFile(t, filepath.Join(dir, "ca.pem"), append(bytes.Clone(before.Cert), after.Cert...))
+		}
+		for i, dir := range dirs {
+			writeTLSFiles(t, dir, "third", after, before, after)
+			if got, want := serverName(t, a, b), []string{"second", "third"}[i]; got != want {
+				t.Errorf("while CAs change, the certificate of %s, want %s", got, want)
+			}
+		}
+		for _, dir := range dirs {
+			writeFile(t, filepath.Join(dir, "ca.pem"), after.Cert)
+		}
+		if got := serverName(t, a, b); got != "third" {
+			t.Errorf("with the new CA, the certificate of %s", got)
+		}
+		if _, err := Identify(t.Context(), testHost.Dial, b.Address, newNodeTLS(t, before)); err == nil {
+			t.Error("the old CA is still trusted")
+		}
+		a.network.Send([]*raftpb.Message{a.message(b, 2)})
+		if m := receive(t, b.steps); m.GetIndex() != 2 || len(a.lost) > 0 {
+			t.Errorf("the existing connection: %v, %d times lost", m, len(a.lost))
+		}
+	})
 }
 
 // TestLoadTLS checks that unusable files are rejected when they are loaded, with an error that names the file and the
@@ -351,44 +352,49 @@ func TestLoadTLS(t *testing.T) {
 
 // TestTLSSilent checks that a client that stalls in the TLS handshake blocks neither other clients nor Shutdown.
 func TestTLSSilent(t *testing.T) {
-	testTLS = newNodeTLS(t, newTestCA(t, "ca"))
-	defer func() { testTLS = nil }()
-	s, addr := startServer(t)
-	s.SetIdentity(sample)
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	if _, err := io.WriteString(c, tlsHandshake+"\x01\x01\x00"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Identify(t.Context(), host.OS().Dial, addr, testTLS); err != nil {
-		t.Error(err)
-	}
+	simulate(t, func(t *testing.T) {
+		testTLS = newNodeTLS(t, newTestCA(t, "ca"))
+		s, addr := startServer(t)
+		s.SetIdentity(sample)
+		c, err := testHost.Dial(t.Context(), "tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = c.Close() }()
+		if _, err := io.WriteString(c, tlsHandshake+"\x01\x01\x00"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Identify(t.Context(), testHost.Dial, addr, testTLS); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestTLSDemands checks that TLS 1.2 and a client without a certificate are rejected.
 func TestTLSDemands(t *testing.T) {
-	testTLS = newNodeTLS(t, newTestCA(t, "ca"))
-	defer func() { testTLS = nil }()
-	s, addr := startServer(t)
-	s.SetIdentity(sample)
-	for want, change := range map[string]func(*tls.Config){
-		"protocol version":     func(c *tls.Config) { c.MinVersion, c.MaxVersion = tls.VersionTLS12, tls.VersionTLS12 },
-		"certificate required": func(c *tls.Config) { c.Certificates, c.GetClientCertificate = nil, nil },
-		"":                     func(*tls.Config) {},
-	} {
-		c, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		testTLS = newNodeTLS(t, newTestCA(t, "ca"))
+		s, addr := startServer(t)
+		s.SetIdentity(sample)
+		for want, change := range map[string]func(*tls.Config){
+			"protocol version": func(c *tls.Config) {
+				c.MinVersion, c.MaxVersion = tls.VersionTLS12,
+					tls.VersionTLS12
+			},
+			"certificate required": func(c *tls.Config) { c.Certificates, c.GetClientCertificate = nil, nil },
+			"":                     func(*tls.Config) {},
+		} {
+			c, err := testHost.Dial(t.Context(), "tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			config := testTLS.currentState().client.Clone()
+			change(config)
+			_, err = io.ReadFull(tls.Client(c, config), make([]byte, 1))
+			if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
+				t.Errorf("%q: %v", want, err)
+			}
+			_ = c.Close()
 		}
-		config := testTLS.currentState().client.Clone()
-		change(config)
-		_, err = io.ReadFull(tls.Client(c, config), make([]byte, 1))
-		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
-			t.Errorf("%q: %v", want, err)
-		}
-		_ = c.Close()
-	}
+	})
 }
