@@ -14,75 +14,80 @@ import (
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/recovery"
-	"chronik.dev/chronik/test/testenv"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // TestFleet checks that one address is enough to discover all nodes, that another node is displayed when the current
 // one fails, and that the failed node's last status is kept.
 func TestFleet(t *testing.T) {
-	var servers [3]*httptest.Server
-	cluster := &stats.Cluster{}
-	for i := range servers {
-		servers[i] = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != "/admin/v1/overview" {
-				fmt.Fprint(w, `{"kind":"chronik/history","version":1,"data":[]}`)
-				return
-			}
-			o := admin.Overview{
-				State: admin.Serving, Node: &stats.Snapshot{
-					NodeID: int32(i + 1), DiskFree: int64(100 + i), Cluster: cluster,
-				},
-			}
-			body, err := json.Marshal(o)
-			fmt.Fprintf(w, `{"kind":"chronik/overview","version":1,"data":%s}`, body)
-			if err != nil {
-				t.Error(err)
-			}
-		}))
-		defer servers[i].Close()
-		cluster.Nodes = append(cluster.Nodes, stats.ClusterNode{
-			ID: int32(i + 1), Admin: strings.TrimPrefix(servers[i].URL, "http://"), Role: stats.RoleVoter,
-			LeaderCount: i,
-		})
-	}
-	f := NewClusterSource(AccessConfig{}, cluster.Nodes[1].Admin)
-	s := f.Poll(context.Background(), PollRequest{})
-	if len(s.Nodes) != 3 || s.Overview.Node.NodeID != 2 {
-		t.Fatalf("%+v", s.Nodes)
-	}
-	for i, m := range s.Nodes {
-		if m.ID != int32(i+1) || m.State != admin.Serving || m.DiskFree != int64(100+i) || m.LeaderCount != i ||
-			m.Err != "" {
-			t.Errorf("%+v", m)
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		var servers [3]*httptest.Server
+		cluster := &stats.Cluster{}
+		for i := range servers {
+			servers[i] = serveHTTP(w, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/admin/v1/overview" {
+					fmt.Fprint(w, `{"kind":"chronik/history","version":1,"data":[]}`)
+					return
+				}
+				o := admin.Overview{
+					State: admin.Serving, Node: &stats.Snapshot{
+						NodeID: int32(i + 1), DiskFree: int64(100 + i), Cluster: cluster,
+					},
+				}
+				body, err := json.Marshal(o)
+				fmt.Fprintf(w, `{"kind":"chronik/overview","version":1,"data":%s}`, body)
+				if err != nil {
+					t.Error(err)
+				}
+			}))
+			defer servers[i].Close()
+			cluster.Nodes = append(cluster.Nodes, stats.ClusterNode{
+				ID: int32(i + 1), Admin: strings.TrimPrefix(servers[i].URL, "http://"), Role: stats.RoleVoter,
+				LeaderCount: i,
+			})
 		}
-	}
-	if s = f.Poll(context.Background(), PollRequest{}); s.Nodes[0].Produced == nil {
-		t.Error("no rate after two responses")
-	}
-	servers[1].Close()
-	s = f.Poll(context.Background(), PollRequest{})
-	if s.Err != "" || s.Overview.Node.NodeID != 1 || s.Nodes[1].Err == "" || s.Nodes[1].At.IsZero() ||
-		s.Nodes[1].DiskFree != 101 {
-		t.Errorf("after the shown node has gone: %+v %+v", s.Address, s.Nodes[1])
-	}
-	if s = f.Poll(context.Background(), PollRequest{Node: cluster.Nodes[2].Admin}); s.Overview == nil ||
-		s.Overview.Node.NodeID != 3 {
-		t.Errorf("the chosen node is not shown: %+v", s)
-	}
-	if s = f.Poll(context.Background(), PollRequest{Node: cluster.Nodes[1].Admin}); s.Err != "" ||
-		s.Overview.Node.NodeID == 2 || len(s.Nodes) != 3 {
-		t.Errorf("a dead node that was chosen: %+v", s)
-	}
-	if s = NewClusterSource(AccessConfig{}, cluster.Nodes[1].Admin, cluster.Nodes[0].Admin).Poll(context.Background(),
-		PollRequest{}); len(s.Nodes) != 3 || s.Nodes[1].ID != 2 || s.Nodes[1].Err == "" {
-		t.Errorf("a dead node that was named first, and never answered: %+v", s.Nodes)
-	}
-	for _, server := range servers {
-		server.Close()
-	}
-	if s = f.Poll(context.Background(), PollRequest{}); s.Err == "" || len(s.Nodes) != 3 {
-		t.Errorf("with all nodes down: %+v", s)
-	}
+		f := NewClusterSource(AccessConfig{Dial: w.Host().Dial}, cluster.Nodes[1].Admin)
+		s := f.Poll(context.Background(), PollRequest{})
+		if len(s.Nodes) != 3 || s.Overview.Node.NodeID != 2 {
+			t.Fatalf("%+v", s.Nodes)
+		}
+		for i, m := range s.Nodes {
+			if m.ID != int32(i+1) || m.State != admin.Serving || m.DiskFree != int64(100+i) || m.LeaderCount != i ||
+				m.Err != "" {
+				t.Errorf("%+v", m)
+			}
+		}
+		if s = f.Poll(context.Background(), PollRequest{}); s.Nodes[0].Produced == nil {
+			t.Error("no rate after two responses")
+		}
+		servers[1].Close()
+		s = f.Poll(context.Background(), PollRequest{})
+		if s.Err != "" || s.Overview.Node.NodeID != 1 || s.Nodes[1].Err == "" || s.Nodes[1].At.IsZero() ||
+			s.Nodes[1].DiskFree != 101 {
+			t.Errorf("after the shown node has gone: %+v %+v", s.Address, s.Nodes[1])
+		}
+		if s = f.Poll(context.Background(), PollRequest{Node: cluster.Nodes[2].Admin}); s.Overview == nil ||
+			s.Overview.Node.NodeID != 3 {
+			t.Errorf("the chosen node is not shown: %+v", s)
+		}
+		if s = f.Poll(context.Background(), PollRequest{Node: cluster.Nodes[1].Admin}); s.Err != "" ||
+			s.Overview.Node.NodeID == 2 || len(s.Nodes) != 3 {
+			t.Errorf("a dead node that was chosen: %+v", s)
+		}
+		if s = NewClusterSource(AccessConfig{Dial: w.Host().Dial}, cluster.Nodes[1].Admin,
+			cluster.Nodes[0].Admin).Poll(context.Background(),
+			PollRequest{}); len(s.Nodes) != 3 || s.Nodes[1].ID != 2 || s.Nodes[1].Err == "" {
+			t.Errorf("a dead node that was named first, and never answered: %+v", s.Nodes)
+		}
+		for _, server := range servers {
+			server.Close()
+		}
+		if s = f.Poll(context.Background(), PollRequest{}); s.Err == "" || len(s.Nodes) != 3 {
+			t.Errorf("with all nodes down: %+v", s)
+		}
+	})
 }
 
 // fakeNode is an admin.Source whose node leads partition ID-1 of the topic t, and coordinates the groups gID0 to gID2.
@@ -131,14 +136,12 @@ func (n *fakeNode) Clients() []admin.Client {
 }
 
 // startFakeCluster serves three fakeNodes. edit may change the view that they report, before they start.
-func startFakeCluster(t *testing.T, edit func(*stats.Cluster)) (addresses []string, stop func(node int)) {
+func startFakeCluster(w *world.World, edit func(*stats.Cluster)) (addresses []string, stop func(node int)) {
 	view := &stats.Cluster{}
 	var listeners []net.Listener
 	for id := int32(1); id <= 3; id++ {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l, err := w.Host().Listen("tcp", "127.0.0.1:0")
+		w.Must(err)
 		listeners, addresses = append(listeners, l), append(addresses, l.Addr().String())
 		view.Nodes = append(view.Nodes, stats.ClusterNode{ID: id, Admin: l.Addr().String()})
 	}
@@ -149,62 +152,67 @@ func startFakeCluster(t *testing.T, edit func(*stats.Cluster)) (addresses []stri
 		s.Attach(&fakeNode{int32(i + 1), view})
 		servers = append(servers, s)
 		go func() { _ = s.Serve(l) }()
-		t.Cleanup(func() { _ = s.Shutdown(context.Background()) })
+		w.Cleanup(func() { _ = s.Shutdown(context.Background()) })
 	}
 	return addresses, func(node int) { _ = servers[node-1].Shutdown(context.Background()) }
 }
 
-// pollLists polls until it gets the expected summary of the lists, because a node may time out on a busy machine.
+// pollLists polls once, and compares a summary of the lists.
 func pollLists(t *testing.T, source Source, want string) {
 	t.Helper()
 	req := PollRequest{
 		Topics: &Query{Limit: 9}, Partitions: &Query{Limit: 9}, Topic: "t", Clients: &Query{Limit: 9},
 		Groups: &Query{Sort: "-lag", Offset: 2, Limit: 3},
 	}
-	testenv.Eventually(t, want, func() bool {
-		s := source.Poll(t.Context(), req)
-		if s.Cluster == nil || s.Topics == nil || s.Partitions == nil || len(s.Clients.Items) != 1 {
-			return false
-		}
-		topic := s.Topics.Items[0]
-		got := fmt.Sprintf("size %d, unreported %d;", topic.SizeBytes, topic.Unreported)
-		for _, p := range s.Partitions.Items {
-			got += fmt.Sprintf(" %d@%d", p.HighWatermark, *p.Leader)
-		}
-		got += fmt.Sprintf("; %d groups, missing %v:", s.Groups.Total, s.Cluster.GroupsMissing)
-		for _, g := range s.Groups.Items {
-			got += " " + g.Name
-		}
-		got += fmt.Sprintf("; client on %v; %s", s.Clients.Items[0].Nodes, s.Cluster.Diagnostics[0].Level)
-		if got != want {
-			t.Log(got)
-		}
-		return got == want
-	})
+	s := source.Poll(t.Context(), req)
+	if s.Cluster == nil || s.Topics == nil || s.Partitions == nil || len(s.Clients.Items) != 1 {
+		t.Fatalf("a list is missing: %+v", s)
+	}
+	topic := s.Topics.Items[0]
+	got := fmt.Sprintf("size %d, unreported %d;", topic.SizeBytes, topic.Unreported)
+	for _, p := range s.Partitions.Items {
+		got += fmt.Sprintf(" %d@%d", p.HighWatermark, *p.Leader)
+	}
+	got += fmt.Sprintf("; %d groups, missing %v:", s.Groups.Total, s.Cluster.GroupsMissing)
+	for _, g := range s.Groups.Items {
+		got += " " + g.Name
+	}
+	got += fmt.Sprintf("; client on %v; %s", s.Clients.Items[0].Nodes, s.Cluster.Diagnostics[0].Level)
+	if got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
 
 // The lists are those of the whole cluster, and what a node does not report is unknown.
 func TestMergedLists(t *testing.T) {
-	addresses, stop := startFakeCluster(t, func(*stats.Cluster) {})
-	source := NewClusterSource(AccessConfig{}, addresses[0])
-	pollLists(t, source, "size 300, unreported 0; 10@1 20@2 30@3; 9 groups, missing []: g12 g31 g21; "+
-		"client on [1 2 3]; ok")
-	stop(1)
-	pollLists(t, source, "size 200, unreported 1; -1@1 20@2 30@3; 6 groups, missing [1]: g31 g21 g30; "+
-		"client on [2 3]; warn")
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		addresses, stop := startFakeCluster(w, func(*stats.Cluster) {})
+		source := NewClusterSource(AccessConfig{Dial: w.Host().Dial}, addresses[0])
+		pollLists(t, source, "size 300, unreported 0; 10@1 20@2 30@3; 9 groups, missing []: g12 g31 g21; "+
+			"client on [1 2 3]; ok")
+		stop(1)
+		pollLists(t, source, "size 200, unreported 1; -1@1 20@2 30@3; 6 groups, missing [1]: g31 g21 g30; "+
+			"client on [2 3]; warn")
+	})
 }
 
 // With the default admin listener, all nodes register the same loopback address, at which only one of them responds.
 func TestSharedLoopbackAddress(t *testing.T) {
-	addresses, _ := startFakeCluster(t, func(view *stats.Cluster) {
-		view.Nodes[0].Admin, view.Nodes[2].Admin = view.Nodes[1].Admin, view.Nodes[1].Admin
-	})
-	pollLists(t, NewClusterSource(AccessConfig{}, addresses[1]),
-		"size 100, unreported 2; -1@1 20@2 -1@3; 3 groups, missing [1 3]: g20; client on [2]; warn")
-	other := NewClusterSource(AccessConfig{}, addresses[1])
-	other.ClusterID = "another"
-	testenv.Eventually(t, "the rejection of a node of another cluster", func() bool {
-		return other.Poll(t.Context(), PollRequest{}).Err == "it belongs to another cluster, c"
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		addresses, _ := startFakeCluster(w, func(view *stats.Cluster) {
+			view.Nodes[0].Admin, view.Nodes[2].Admin = view.Nodes[1].Admin, view.Nodes[1].Admin
+		})
+		pollLists(t, NewClusterSource(AccessConfig{Dial: w.Host().Dial}, addresses[1]),
+			"size 100, unreported 2; -1@1 20@2 -1@3; 3 groups, missing [1 3]: g20; client on [2]; warn")
+		other := NewClusterSource(AccessConfig{Dial: w.Host().Dial}, addresses[1])
+		other.ClusterID = "another"
+		if got := other.Poll(t.Context(), PollRequest{}).Err; got != "it belongs to another cluster, c" {
+			t.Errorf("a node of another cluster: %q", got)
+		}
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/stats"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // TestNoTerminal checks that this package does not depend on terminal libraries.
@@ -109,57 +110,72 @@ func TestKeeps(t *testing.T) {
 	}
 }
 
+// serveHTTP starts a server on the simulated network.
+func serveHTTP(w *world.World, handler http.Handler) *httptest.Server {
+	l, err := w.Host().Listen("tcp", "127.0.0.1:0")
+	w.Must(err)
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	server.Start()
+	return server
+}
+
 // TestHTTP checks that a poll requests exactly the wanted data, that lists missing during recovery are not errors, and
 // that every other failure is reported.
 func TestHTTP(t *testing.T) {
-	queries := map[string]string{}
-	responses := map[string]string{
-		"/admin/v1/overview": `{"kind":"chronik/overview","version":1,"data":{"time":5,"state":"serving"}}`,
-		"/admin/v1/history":  `{"kind":"chronik/history","version":1,"data":[{"time":3}]}`,
-		"/admin/v1/topics":   `{"kind":"chronik/topics","version":1,"data":{"items":[{"topic":"t"}],"total":1}}`,
-	}
-	requests := make(chan [2]string, 10)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requests <- [2]string{r.URL.Path, r.URL.RawQuery}
-		switch body, ok := responses[r.URL.Path]; {
-		case ok:
-			_, _ = w.Write([]byte(body))
-		case r.URL.Path == "/admin/v1/groups":
-			w.WriteHeader(http.StatusServiceUnavailable)
-		default:
-			http.Error(w, "no such thing", http.StatusTeapot)
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		queries := map[string]string{}
+		responses := map[string]string{
+			"/admin/v1/overview": `{"kind":"chronik/overview","version":1,"data":{"time":5,"state":"serving"}}`,
+			"/admin/v1/history":  `{"kind":"chronik/history","version":1,"data":[{"time":3}]}`,
+			"/admin/v1/topics":   `{"kind":"chronik/topics","version":1,"data":{"items":[{"topic":"t"}],"total":1}}`,
 		}
-	}))
-	defer server.Close()
-	h := NewHTTPSource(strings.TrimPrefix(server.URL, "http://"), AccessConfig{})
-	s := h.Poll(context.Background(), PollRequest{
-		After: 2, Topics: &Query{Filter: "x y", Sort: "-size", Offset: 10, Limit: 5}, Groups: &Query{},
+		requests := make(chan [2]string, 10)
+		server := serveHTTP(w, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			requests <- [2]string{r.URL.Path, r.URL.RawQuery}
+			switch body, ok := responses[r.URL.Path]; {
+			case ok:
+				_, _ = w.Write([]byte(body))
+			case r.URL.Path == "/admin/v1/groups":
+				w.WriteHeader(http.StatusServiceUnavailable)
+			default:
+				http.Error(w, "no such thing", http.StatusTeapot)
+			}
+		}))
+		defer server.Close()
+		h := NewHTTPSource(strings.TrimPrefix(server.URL, "http://"), AccessConfig{Dial: w.Host().Dial})
+		s := h.Poll(context.Background(), PollRequest{
+			After: 2, Topics: &Query{Filter: "x y", Sort: "-size", Offset: 10, Limit: 5}, Groups: &Query{},
+		})
+		close(requests)
+		for a := range requests {
+			queries[a[0]] = a[1]
+		}
+		if s.Err != "" || s.Failed != "" || s.Topics.Items[0].Name != "t" || s.Samples[0].Time != 3 ||
+			s.Groups != nil ||
+			s.Overview.State != admin.Serving {
+			t.Errorf("%+v", s)
+		}
+		if len(queries) != 4 || queries["/admin/v1/topics"] != "filter=x+y&limit=5&offset=10&sampled=true&sort=-size" ||
+			queries["/admin/v1/history"] != "sampled=true&since=2" {
+			t.Errorf("queries %v", queries)
+		}
+		requests = make(chan [2]string, 10)
+		if s := h.Poll(context.Background(), PollRequest{Events: &Query{}}); s.Err != "" ||
+			!strings.Contains(s.Failed, "no such thing") {
+			t.Errorf("%+v", s)
+		}
+		responses["/admin/v1/overview"] = `<html>`
+		if s := h.Poll(context.Background(), PollRequest{}); !strings.Contains(s.Err,
+			"is not a chronik admin endpoint") {
+			t.Errorf("%+v", s)
+		}
+		server.Close()
+		if s := h.Poll(context.Background(), PollRequest{}); s.Err != "connection refused" {
+			t.Errorf("%+v", s)
+		}
 	})
-	close(requests)
-	for a := range requests {
-		queries[a[0]] = a[1]
-	}
-	if s.Err != "" || s.Failed != "" || s.Topics.Items[0].Name != "t" || s.Samples[0].Time != 3 || s.Groups != nil ||
-		s.Overview.State != admin.Serving {
-		t.Errorf("%+v", s)
-	}
-	if len(queries) != 4 || queries["/admin/v1/topics"] != "filter=x+y&limit=5&offset=10&sampled=true&sort=-size" ||
-		queries["/admin/v1/history"] != "sampled=true&since=2" {
-		t.Errorf("queries %v", queries)
-	}
-	requests = make(chan [2]string, 10)
-	if s := h.Poll(context.Background(), PollRequest{Events: &Query{}}); s.Err != "" ||
-		!strings.Contains(s.Failed, "no such thing") {
-		t.Errorf("%+v", s)
-	}
-	responses["/admin/v1/overview"] = `<html>`
-	if s := h.Poll(context.Background(), PollRequest{}); !strings.Contains(s.Err, "is not a chronik admin endpoint") {
-		t.Errorf("%+v", s)
-	}
-	server.Close()
-	if s := h.Poll(context.Background(), PollRequest{}); s.Err != "connection refused" {
-		t.Errorf("%+v", s)
-	}
 }
 
 // TestRecording checks that a recording plays back unchanged and then repeats its last snapshot.
