@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/recovery"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // fakeNode is a Source with three partitions, one of them offline, and two groups.
@@ -310,45 +311,48 @@ func TestProfiles(t *testing.T) {
 // waiting connection as soon as another one closes.
 func TestConnectionLimit(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := New(Options{Process: fakeProcess{}})
-	go func() { _ = s.Serve(l) }()
-	t.Cleanup(func() { _ = s.Shutdown(context.Background()) })
-	ask := func() net.Conn {
-		t.Helper()
-		c, err := net.Dial("tcp", l.Addr().String())
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		l, err := w.Host().Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = c.Close() })
-		if _, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
-			t.Fatal(err)
+		s := New(Options{Process: fakeProcess{}})
+		go func() { _ = s.Serve(l) }()
+		t.Cleanup(func() { _ = s.Shutdown(context.Background()) })
+		ask := func() net.Conn {
+			t.Helper()
+			c, err := w.Host().Dial(t.Context(), "tcp", l.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = c.Close() })
+			if _, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
+				t.Fatal(err)
+			}
+			return c
 		}
-		return c
-	}
-	answered := func(c net.Conn, within time.Duration) bool {
-		_ = c.SetReadDeadline(time.Now().Add(within))
-		n, err := c.Read(make([]byte, 1))
-		return n == 1 && err == nil
-	}
-	var held []net.Conn
-	for range maxConnections {
-		held = append(held, ask())
-	}
-	for i, c := range held {
-		if !answered(c, 20*time.Second) {
-			t.Fatalf("connection %d of %d was not answered", i, maxConnections)
+		answered := func(c net.Conn, within time.Duration) bool {
+			_ = c.SetReadDeadline(time.Now().Add(within))
+			n, err := c.Read(make([]byte, 1))
+			return n == 1 && err == nil
 		}
-	}
-	next := ask()
-	if answered(next, 200*time.Millisecond) {
-		t.Fatalf("connection %d was served beside %d others", maxConnections+1, maxConnections)
-	}
-	_ = held[0].Close()
-	if !answered(next, 20*time.Second) {
-		t.Fatal("no connection was served after one had been closed")
-	}
+		var held []net.Conn
+		for range maxConnections {
+			held = append(held, ask())
+		}
+		for i, c := range held {
+			if !answered(c, 20*time.Second) {
+				t.Fatalf("connection %d of %d was not answered", i, maxConnections)
+			}
+		}
+		next := ask()
+		if answered(next, 200*time.Millisecond) {
+			t.Fatalf("connection %d was served beside %d others", maxConnections+1, maxConnections)
+		}
+		_ = held[0].Close()
+		if !answered(next, 20*time.Second) {
+			t.Fatal("no connection was served after one had been closed")
+		}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"chronik.dev/chronik/internal/host"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // fakeBroker returns its error, or a response if it has none. A frozen broker never responds.
@@ -83,17 +82,25 @@ func TestAdviceForUnknownFacts(t *testing.T) {
 }
 
 func TestFencedNodeThatListens(t *testing.T) {
-	// The kernel accepts connections for a listener that never calls Accept, as it does for a frozen process.
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	steps := adviseListeningNodes(t.Context(), host.OS().Dial, []NodeStatus{
-		{ID: 1, Role: roleBroker, Address: l.Addr().String()}, {ID: 2, Role: roleDown, Address: "127.0.0.1:0"},
-		{ID: 3, Role: roleDown, Address: l.Addr().String()},
-	}, time.Minute)
-	if len(steps) != 1 || !strings.HasPrefix(steps[0].String(), "node 3 is fenced, but") {
-		t.Errorf("got %q", steps)
-	}
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		t := w.T
+		// The kernel accepts connections for a listener that never calls Accept, as it does for a frozen process.
+		l, err := w.Host().Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		closed, err := w.Host().Listen("tcp", "127.0.0.1:0")
+		w.Must(err)
+		w.Must(closed.Close())
+		steps := adviseListeningNodes(t.Context(), w.Host().Dial, []NodeStatus{
+			{ID: 1, Role: roleBroker, Address: l.Addr().String()},
+			{ID: 2, Role: roleDown, Address: closed.Addr().String()},
+			{ID: 3, Role: roleDown, Address: l.Addr().String()},
+		}, time.Minute)
+		if len(steps) != 1 || !strings.HasPrefix(steps[0].String(), "node 3 is fenced, but") {
+			t.Errorf("got %q", steps)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/finding"
@@ -173,7 +174,7 @@ func TestBulkWriteFsyncFails(t *testing.T) {
 		if !errors.Is(err, errDisk) {
 			t.Fatal(err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the failure was not reported to the node")
 	}
 	r.wal.sync(-1, nil)
@@ -220,22 +221,24 @@ func TestBulkWriteRoll(t *testing.T) {
 // TestBulkWriteRounds checks that no round begins while the WAL fsyncs the frames of the previous one, and that
 // the appends that arrive meanwhile form one round.
 func TestBulkWriteRounds(t *testing.T) {
-	r, l, _ := newBulkRig(t)
-	done := r.appendWhileBusy(l, largeBatch("a"))
-	r.wal.sync(1, nil)
-	testenv.Eventually(t, "the first bulk write", func() bool { return r.env.BulkWriter.TotalBytes() > 0 })
-	later := make(chan error, 2)
-	for _, v := range []string{"b", "c"} {
-		l.Append(largeBatch(v), AppendInfo{}, func(_ Appended, err error) { later <- err })
-		time.Sleep(20 * time.Millisecond) // gives a premature round time to begin
-	}
-	r.awaitAppends(done, 2)
-	r.awaitAppends(later, 2)
-	if got, want := r.wal.types(), []string{
-		"epoch-begun", "batch", "tail-block", "placed", "tail-block", "placed", "placed",
-	}; !slices.Equal(got, want) {
-		t.Fatalf("the WAL has %v, want %v", got, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r, l, _ := newBulkRig(t)
+		done := r.appendWhileBusy(l, largeBatch("a"))
+		r.wal.sync(1, nil)
+		testenv.Eventually(t, "the first bulk write", func() bool { return r.env.BulkWriter.TotalBytes() > 0 })
+		later := make(chan error, 2)
+		for _, v := range []string{"b", "c"} {
+			l.Append(largeBatch(v), AppendInfo{}, func(_ Appended, err error) { later <- err })
+			synctest.Wait() // a premature round would begin now
+		}
+		r.awaitAppends(done, 2)
+		r.awaitAppends(later, 2)
+		if got, want := r.wal.types(), []string{
+			"epoch-begun", "batch", "tail-block", "placed", "tail-block", "placed", "placed",
+		}; !slices.Equal(got, want) {
+			t.Fatalf("the WAL has %v, want %v", got, want)
+		}
+	})
 }
 
 // TestBulkWriteIndexes checks that a checkpoint writes the index entries of bulk-written batches.

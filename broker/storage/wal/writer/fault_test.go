@@ -6,6 +6,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/finding"
@@ -236,18 +237,20 @@ func TestFull(t *testing.T) {
 // TestFullOfWaiting checks that queued frames count towards MaxBytes, and that WaitUntilNotFull returns once they are
 // written, although nothing was freed.
 func TestFullOfWaiting(t *testing.T) {
-	o := testOptions(vfstest.NewMem(1), "/wal", 7)
-	o.MaxBytes = 100 << 10
-	l, err := Create(o)
-	must(t, err)
-	l.queued.Add(o.MaxBytes)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	waited := make(chan error, 1)
-	go func() { waited <- l.WaitUntilNotFull(ctx) }()
-	testenv.Eventually(t, "the caller to block", func() bool { return l.waiters.Load() > 0 })
-	l.queued.Add(-o.MaxBytes)
-	appendAll(t, l, testFrame(1, 1, 100))
-	must(t, <-waited)
-	must(t, l.Close())
+	synctest.Test(t, func(t *testing.T) {
+		o := testOptions(vfstest.NewMem(1), "/wal", 7)
+		o.MaxBytes = 100 << 10
+		l, err := Create(o)
+		must(t, err)
+		l.queued.Add(o.MaxBytes)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		waited := make(chan error, 1)
+		go func() { waited <- l.WaitUntilNotFull(ctx) }()
+		testenv.Eventually(t, "the caller to block", func() bool { return l.waiters.Load() > 0 })
+		l.queued.Add(-o.MaxBytes)
+		appendAll(t, l, testFrame(1, 1, 100))
+		must(t, <-waited)
+		must(t, l.Close())
+	})
 }
