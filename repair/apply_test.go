@@ -2,10 +2,9 @@ package repair
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
@@ -54,7 +53,8 @@ func newDir(t testing.TB) *vfstest.Mem {
 // treeHash returns a hash of all names and contents outside repairs/ and evidence/.
 func treeHash(t testing.TB, fsys vfs.FS) string {
 	t.Helper()
-	h := sha256.New()
+	h := new(maphash.Hash)
+	h.SetSeed(treeSeed)
 	var walk func(dir string)
 	walk = func(dir string) {
 		infos, err := fsys.ReadDir(dir)
@@ -76,8 +76,10 @@ func treeHash(t testing.TB, fsys vfs.FS) string {
 		}
 	}
 	walk(root)
-	return hex.EncodeToString(h.Sum(nil))
+	return fmt.Sprint(h.Sum64())
 }
+
+var treeSeed = maphash.MakeSeed()
 
 // changeEverything is a verb that needs every kind of step.
 func changeEverything(d *Draft) error {

@@ -21,9 +21,9 @@ import (
 // TestHistories runs random histories with unclean elections, bases, lost reports, forks, restores, merging and
 // pruning. Every point in the window must equal the state that the cluster had.
 func TestHistories(t *testing.T) {
-	seeds := uint64(4)
+	seeds, rounds := uint64(4), 4
 	if testing.Short() {
-		seeds = 1
+		seeds, rounds = 1, 2
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestHistories(t *testing.T) {
 			m.window = 3 * time.Hour
 			m.create()
 			whole := 0
-			for range 4 {
+			for range rounds {
 				for range 250 {
 					m.step(r)
 				}

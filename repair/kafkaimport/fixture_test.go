@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -43,7 +44,14 @@ func must(t testing.TB, err error) {
 
 // loadCluster returns a disk with the files of testdata/kafka-cluster.zip.
 func loadCluster(t testing.TB) *vfstest.Mem {
-	return kafkafixture.Load(t, "../../testdata/kafka-cluster.zip")
+	unpacked.once.Do(func() { unpacked.disk = kafkafixture.Load(t, "../../testdata/kafka-cluster.zip") })
+	return unpacked.disk.Kill()
+}
+
+// unpacked is the disk that loadCluster copies.
+var unpacked struct {
+	once sync.Once
+	disk *vfstest.Mem
 }
 
 // node is a running node on the imported directory.

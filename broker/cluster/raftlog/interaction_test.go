@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
@@ -33,7 +34,8 @@ var (
 )
 
 // TestInteraction runs raft's own interaction transcripts with a Storage under every member. After every command, each
-// member's disk loses power, and the member continues with the reopened state.
+// member's disk loses power, and the member continues with the reopened state. Under -short, that happens only if
+// the command has changed its state.
 func TestInteraction(t *testing.T) {
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "go.etcd.io/raft/v3").Output()
 	if err != nil {
@@ -52,8 +54,11 @@ func TestInteraction(t *testing.T) {
 			out := g.env.Handle(t, *d)
 			for i, m := range g.members {
 				g.env.Nodes[i].Storage = m
-				m.powerCut()
-				restarts++
+				if state := m.describeState(); state != m.lastState || !testing.Short() {
+					m.lastState = state
+					m.powerCut()
+					restarts++
+				}
 			}
 			if differs[0] != "" && strings.Contains(out, differs[0]) {
 				out = strings.Replace(out, differs[0], differs[1], 1)
@@ -88,6 +93,8 @@ type member struct {
 	disk   *vfstest.Mem
 	began  bool   // a HardState was saved; until then rafttest expects none, while Storage starts in term 1
 	hidden uint64 // entries up to this index are reported to raft as compacted
+
+	lastState string // of describeState, at the last power cut
 }
 
 // configure replaces the storage that rafttest has created with a Storage in the same state.
@@ -120,6 +127,10 @@ func (g *group) stop() {
 	for _, m := range g.members {
 		g.must(m.Close())
 	}
+}
+
+func (m *member) describeState() string {
+	return fmt.Sprint(m.hardState, m.log.baseIndex, m.log.entries)
 }
 
 // powerCut reopens the member on the disk that a power loss would leave.
