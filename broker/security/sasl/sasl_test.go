@@ -111,89 +111,87 @@ func TestScram(t *testing.T) {
 	}
 }
 
-func TestBearer(t *testing.T) {
-	testenv.StopClock(t, func(t *testing.T) {
-		private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+func TestBearer(t *testing.T) { testenv.StopClock(t, testBearer) }
+
+func testBearer(t *testing.T) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{
+			Keys: []jose.JSONWebKey{{Key: private.Public(), KeyID: "k1", Algorithm: "ES256"}},
+		})
+	}))
+	defer issuer.Close()
+	cfg := config.OAuth{
+		KeysURL: issuer.URL, Refresh: time.Hour, Skew: 30 * time.Second, Audience: []string{"kafka"}, Issuer: "i",
+		Subject: "sub", Scope: "scope",
+	}
+	w := newAuthenticator(nil, config.Mechanism{Name: config.OAuthBearer, OAuth: cfg})
+	now := time.Now()
+	token := func(key any, id string, change func(*jwt.Claims)) string {
+		signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256,
+			Key: jose.JSONWebKey{Key: key, KeyID: id}},
+			nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		c := jwt.Claims{
+			Subject: "a", Issuer: "i", Audience: jwt.Audience{"kafka", "x"}, IssuedAt: jwt.NewNumericDate(now),
+			Expiry: jwt.NewNumericDate(now.Add(time.Hour)),
+		}
+		change(&c)
+		text, err := jwt.Signed(signer).Claims(c).Serialize()
 		if err != nil {
 			t.Fatal(err)
 		}
-		issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{
-				Keys: []jose.JSONWebKey{{Key: private.Public(), KeyID: "k1", Algorithm: "ES256"}},
-			})
-		}))
-		defer issuer.Close()
-		cfg := config.OAuth{
-			KeysURL: issuer.URL, Refresh: time.Hour, Skew: 30 * time.Second, Audience: []string{"kafka"}, Issuer: "i",
-			Subject: "sub", Scope: "scope",
+		return text
+	}
+	same := func(*jwt.Claims) {}
+	message := func(as, token string) string { return "n," + as + ",\x01auth=Bearer " + token + "\x01other=x\x01\x01" }
+	for name, c := range map[string]struct {
+		message string
+		want    bool
+	}{
+		"right":               {message("", token(private, "k1", same)), true},
+		"as the same user":    {message("a=a", token(private, "k1", same)), true},
+		"as another":          {message("a=b", token(private, "k1", same)), false},
+		"another's signature": {message("", token(other, "k1", same)), false},
+		"unknown key":         {message("", token(private, "k2", same)), false},
+		"expired": {
+			message("", token(private, "k1", func(c *jwt.Claims) {
+				c.Expiry = jwt.NewNumericDate(now.Add(-time.Minute))
+			})), false,
+		},
+		"without an expiry": {message("", token(private, "k1", func(c *jwt.Claims) { c.Expiry = nil })), false},
+		"of another issuer": {message("", token(private, "k1", func(c *jwt.Claims) { c.Issuer = "j" })), false},
+		"for another": {
+			message("", token(private, "k1", func(c *jwt.Claims) { c.Audience = jwt.Audience{"y"} })), false,
+		},
+		"without a user": {message("", token(private, "k1", func(c *jwt.Claims) { c.Subject = " " })), false},
+		"not signed":     {message("", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIn0."), false},
+		"no token":       {"n,,\x01\x01", false},
+		"something else": {"GET /", false},
+	} {
+		b, _ := w.Begin(config.OAuthBearer)
+		answer, user, err := b.Step([]byte(c.message))
+		if got := err == nil && user != nil && user.Name == "a" &&
+			user.Expires.Unix() == now.Add(time.Hour).Unix(); got != c.want {
+			t.Errorf("%s: %v, %v", name, user, err)
 		}
-		w := newAuthenticator(nil, config.Mechanism{Name: config.OAuthBearer, OAuth: cfg})
-		now := time.Now()
-		token := func(key any, id string, change func(*jwt.Claims)) string {
-			signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256,
-				Key: jose.JSONWebKey{Key: key, KeyID: id}},
-				nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			c := jwt.Claims{
-				Subject: "a", Issuer: "i", Audience: jwt.Audience{"kafka", "x"}, IssuedAt: jwt.NewNumericDate(now),
-				Expiry: jwt.NewNumericDate(now.Add(time.Hour)),
-			}
-			change(&c)
-			text, err := jwt.Signed(signer).Claims(c).Serialize()
-			if err != nil {
-				t.Fatal(err)
-			}
-			return text
+		if user != nil || err != nil {
+			continue
 		}
-		same := func(*jwt.Claims) {}
-		message := func(as, token string) string {
-			return "n," + as + ",\x01auth=Bearer " + token + "\x01other=x\x01\x01"
+		var refusal ClientError
+		if _, _, err = b.Step([]byte{1}); !errors.As(err, &refusal) || string(answer) != invalidTokenResponse {
+			t.Errorf("%s: the client got %s, then %v", name, answer, err)
 		}
-		for name, c := range map[string]struct {
-			message string
-			want    bool
-		}{
-			"right":               {message("", token(private, "k1", same)), true},
-			"as the same user":    {message("a=a", token(private, "k1", same)), true},
-			"as another":          {message("a=b", token(private, "k1", same)), false},
-			"another's signature": {message("", token(other, "k1", same)), false},
-			"unknown key":         {message("", token(private, "k2", same)), false},
-			"expired": {
-				message("", token(private, "k1", func(c *jwt.Claims) {
-					c.Expiry = jwt.NewNumericDate(now.Add(-time.Minute))
-				})), false,
-			},
-			"without an expiry": {message("", token(private, "k1", func(c *jwt.Claims) { c.Expiry = nil })), false},
-			"of another issuer": {message("", token(private, "k1", func(c *jwt.Claims) { c.Issuer = "j" })), false},
-			"for another": {
-				message("", token(private, "k1", func(c *jwt.Claims) { c.Audience = jwt.Audience{"y"} })), false,
-			},
-			"without a user": {message("", token(private, "k1", func(c *jwt.Claims) { c.Subject = " " })), false},
-			"not signed":     {message("", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIn0."), false},
-			"no token":       {"n,,\x01\x01", false},
-			"something else": {"GET /", false},
-		} {
-			b, _ := w.Begin(config.OAuthBearer)
-			answer, user, err := b.Step([]byte(c.message))
-			if got := err == nil && user != nil && user.Name == "a" &&
-				user.Expires.Unix() == now.Add(time.Hour).Unix(); got != c.want {
-				t.Errorf("%s: %v, %v", name, user, err)
-			}
-			if user != nil || err != nil {
-				continue
-			}
-			var refusal ClientError
-			if _, _, err = b.Step([]byte{1}); !errors.As(err, &refusal) || string(answer) != invalidTokenResponse {
-				t.Errorf("%s: the client got %s, then %v", name, answer, err)
-			}
-		}
-	})
+	}
 }
 
 // TestSlowIssuer: while a client with an unknown key waits for the issuer, other clients can authenticate.
