@@ -86,7 +86,7 @@ func skipLongTest(t *testing.T) {
 }
 
 // TestScripts runs the command line as a user would, in virtual time and on real files. Every file in testdata/script
-// is a test, except those of the lists below. Its nodes have world.SmallSettings, unless it overrides them with
+// is a test, except those of the lists below. Its nodes have clitest.Settings, unless it overrides them with
 // --set. Besides testscript's own commands and those of memberCmds and txnCmds, scripts can use:
 //
 //	exits CODE ARGS...   runs chronik ARGS..., which must exit with CODE; with !, it must exit with another
@@ -317,7 +317,7 @@ func cmdStart(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	if simulation != nil {
 		enterScript(ts)
-		n.process = launchSimulated(append(serveArgs(args[0], world.SmallSettings...), args[1:]...))
+		n.process = launchSimulated(append(serveArgs(args[0], clitest.Settings...), args[1:]...))
 	} else {
 		n.process = launchInScript(ts, append(serveArgs(args[0]), args[1:]...))
 	}

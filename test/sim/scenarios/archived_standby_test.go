@@ -37,7 +37,7 @@ func newCopyOf(topic string) string { return "first " + strings.Join(newCopies[t
 
 // startArchivedStandby returns a standby whose archive has oldCopy in each topic of newCopies.
 func startArchivedStandby(w *world.World, size int) *archivedStandby {
-	settings := slices.Concat(world.SmallSettings, []string{"chronik.archive.url=" + world.ArchiveDir})
+	settings := slices.Concat(clitest.Settings, []string{"chronik.archive.url=" + world.ArchiveDir})
 	s := &archivedStandby{restoredCluster: &restoredCluster{w.NewCluster(size, settings...), w}, source: startNode(w)}
 	for topic := range newCopies {
 		s.source.MustRun("topic create --partitions 1 " + topic)
@@ -177,11 +177,17 @@ func (s *archivedStandby) writer() *world.Machine {
 
 func TestArchiveOfATopicThatIsCopiedAgain(t *testing.T) {
 	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) { checkCopyAgain(w, 1, (*archivedStandby).copyAgain) })
+}
+
+// TestArchiveOfATopicThatIsCopiedAgainDuringFaults adds a fault of the store or the standby.
+func TestArchiveOfATopicThatIsCopiedAgainDuringFaults(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
 	for name, c := range map[string]struct {
 		nodes     int
 		copyAgain func(*archivedStandby)
 	}{
-		"at once": {1, (*archivedStandby).copyAgain},
 		"while the store hangs": {3, func(s *archivedStandby) {
 			s.w.SetStore(world.StoreHanging)
 			time.Sleep(6 * time.Second)
@@ -212,16 +218,18 @@ func TestArchiveOfATopicThatIsCopiedAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			clitest.Run(t, 1, func(w *world.World) {
-				s := startArchivedStandby(w, c.nodes)
-				before := s.plan(0)
-				s.rewriteSource()
-				c.copyAgain(s)
-				s.awaitNewCopies()
-				s.checkPoints(before)
-			})
+			clitest.Run(t, 1, func(w *world.World) { checkCopyAgain(w, c.nodes, c.copyAgain) })
 		})
 	}
+}
+
+func checkCopyAgain(w *world.World, nodes int, copyAgain func(*archivedStandby)) {
+	s := startArchivedStandby(w, nodes)
+	before := s.plan(0)
+	s.rewriteSource()
+	copyAgain(s)
+	s.awaitNewCopies()
+	s.checkPoints(before)
 }
 
 // awaitUnfollowed waits until the status and the plan of the newest point both list a name for a cause.
@@ -241,12 +249,13 @@ func (s *archivedStandby) awaitUnfollowed(cause archivereport.Cause, name string
 
 func TestArchiveNamesWhatTheStandbyDoesNotCopy(t *testing.T) {
 	t.Parallel()
-	for _, nodes := range []int{1, 3} {
-		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			t.Parallel()
-			clitest.Run(t, 1, func(w *world.World) { checkUnfollowed(startArchivedStandby(w, nodes)) })
-		})
-	}
+	clitest.Run(t, 1, func(w *world.World) { checkUnfollowed(startArchivedStandby(w, 1)) })
+}
+
+func TestArchiveNamesWhatAStandbyOfThreeNodesDoesNotCopy(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) { checkUnfollowed(startArchivedStandby(w, 3)) })
 }
 
 func checkUnfollowed(s *archivedStandby) {

@@ -16,13 +16,19 @@ import (
 	"chronik.dev/chronik/test/sim/world"
 )
 
-// TestCarelessClient fills each budget of a cluster, and checks the warning, the rejection, the neighbour, a power loss
-// and the expiry.
+// TestCarelessClient fills a cluster's budget for producers, and checks the warning, the rejection, the neighbour, a
+// power loss and the expiry.
 func TestCarelessClient(t *testing.T) {
 	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) { testCarelessClient(w, "producers", kerr.ThrottlingQuotaExceeded) })
+}
+
+// TestCarelessClientOfCoordinators is TestCarelessClient for the other budgets.
+func TestCarelessClientOfCoordinators(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
 	for state, code := range map[string]error{
-		"producers": kerr.ThrottlingQuotaExceeded, "transactional_ids": kerr.ThrottlingQuotaExceeded,
-		"groups": kerr.GroupMaxSizeReached,
+		"transactional_ids": kerr.ThrottlingQuotaExceeded, "groups": kerr.GroupMaxSizeReached,
 	} {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
@@ -35,7 +41,7 @@ func testCarelessClient(w *world.World, state string, code error) {
 	c := w.NewCluster(3, append([]string{
 		"chronik.memory.bytes=1000000", "producer.id.expiration.ms=120000", "transactional.id.expiration.ms=120000",
 		"offsets.retention.minutes=2", "offsets.retention.check.interval.ms=10000", quickRetention[0],
-	}, world.SmallSettings...)...)
+	}, clitest.Settings...)...)
 	c.Start()
 	c.AwaitHealthy()
 	c.MustRun("topic create t --partitions 6")

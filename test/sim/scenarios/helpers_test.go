@@ -7,17 +7,27 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
 
 // waitLimit is the virtual time after which a wait fails.
 const waitLimit = 2 * time.Minute
 
+// skipLongTest skips a test in short mode. It marks the further variants of a scenario that has a short test.
+func skipLongTest(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes seconds of processor time")
+	}
+}
+
 // startNode starts a cluster of one node, and waits until it is ready.
 func startNode(w *world.World, settings ...string) *world.Cluster {
-	c := w.NewCluster(1, slices.Concat(world.SmallSettings, settings)...)
+	c := w.NewCluster(1, slices.Concat(clitest.Settings, settings)...)
 	c.Start()
 	w.Must(awaitReady(c.Machines))
 	return c

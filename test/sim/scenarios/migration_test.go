@@ -36,7 +36,7 @@ func migrate(t *testing.T, size int, scenario func(*migration)) {
 			"allow.everyone.if.no.acl.found=true",
 		}
 		m := &migration{World: w, there: migrationSide{startNode(w, settings...), w}}
-		settings = slices.Concat(world.SmallSettings, settings, []string{"super.users=User:ANONYMOUS"})
+		settings = slices.Concat(clitest.Settings, settings, []string{"super.users=User:ANONYMOUS"})
 		m.here = migrationSide{w.NewCluster(size, settings...), w}
 		m.here.Start()
 		m.here.AwaitHealthy()

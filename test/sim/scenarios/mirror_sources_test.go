@@ -61,7 +61,7 @@ func TestMirrorCopiesBatchesWithoutEpoch(t *testing.T) {
 		source, address := startEditedSource(w, editFetched(removeEpochs))
 		source.MustRun("topic create orders --partitions 1")
 		produceKilobytes(w, source, 20)
-		target := w.NewCluster(3, world.SmallSettings...)
+		target := w.NewCluster(3, clitest.Settings...)
 		target.Start()
 		target.AwaitHealthy()
 		target.MustRun("mirror start --from " + address)

@@ -24,7 +24,7 @@ type restoredCluster struct {
 }
 
 func newRestoredCluster(w *world.World, settings ...string) *restoredCluster {
-	c := &restoredCluster{w.NewCluster(1, slices.Concat(world.SmallSettings, settings)...), w}
+	c := &restoredCluster{w.NewCluster(1, slices.Concat(clitest.Settings, settings)...), w}
 	c.Machines[0].Settings = []string{"chronik.archive.url=" + world.ArchiveDir}
 	return c
 }

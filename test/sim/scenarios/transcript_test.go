@@ -87,7 +87,7 @@ func (s *transcript) parseNodes(ts *testscript.TestScript, list string) (machine
 }
 
 func (s *transcript) addCluster(ts *testscript.TestScript, _ bool, args []string) {
-	s.cluster = s.world.NewCluster(parseNumber(ts, args[0]), slices.Concat(world.SmallSettings, args[1:])...)
+	s.cluster = s.world.NewCluster(parseNumber(ts, args[0]), slices.Concat(clitest.Settings, args[1:])...)
 	s.machines = append(s.machines, s.cluster.Machines...)
 	for _, m := range s.cluster.Machines {
 		ts.Setenv(fmt.Sprint("KAFKA", m.Number), m.Address(world.KafkaPort))

@@ -47,7 +47,7 @@ func startUpgradedLink(w *world.World, name string, targetSettings ...string) *u
 	start := func(side string, settings ...string) *restoredCluster {
 		// The simulation runs years after the offsets were committed.
 		settings = append(settings, "offsets.retention.minutes=2147483647")
-		c := &restoredCluster{w.NewCluster(1, slices.Concat(world.SmallSettings, settings)...), w}
+		c := &restoredCluster{w.NewCluster(1, slices.Concat(clitest.Settings, settings)...), w}
 		loadLinkFixture(w, name, side, c.Machines[0].Disk(), c.Machines[0].DataDir())
 		c.start()
 		return c

@@ -5,12 +5,17 @@ package clitest
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"chronik.dev/chronik/cmd/chronik/cli"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/test/sim/world"
 )
+
+// Settings are world.SmallSettings with a still smaller WAL, for tests that write few records. Preallocating segments
+// would otherwise take a fifth of their time.
+var Settings = slices.Concat(world.SmallSettings, []string{"chronik.journal.segment.bytes=131072"})
 
 // Run is world.Run with chronik installed on all machines.
 func Run(t *testing.T, seed uint64, simulate func(w *world.World)) {
