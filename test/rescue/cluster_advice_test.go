@@ -235,11 +235,28 @@ func (c *cluster) existing() labels {
 	return found
 }
 
-// TestClusterTable checks that the advice is still that with which Kafka has served every record.
+// TestClusterTable checks that the advice is still that with which Kafka has served every record. It leaves half of
+// the rows with one voter to the next test, and with -short also the rows with more voters.
 func TestClusterTable(t *testing.T) {
+	checkClusterRows(t, func(i int, s shape) bool {
+		if s.voters > 1 {
+			return !testing.Short()
+		}
+		return i%2 == 0
+	})
+}
+
+func TestClusterTableOnMoreRows(t *testing.T) {
+	skipLongTest(t)
+	checkClusterRows(t, func(i int, s shape) bool { return s.voters <= 1 && i%2 == 1 })
+}
+
+func checkClusterRows(t *testing.T, isSelected func(i int, s shape) bool) {
 	table := readClusterTable(t)
+	i := -1
 	eachClusterRow(func(name string, s shape, situation clusterSituation) {
-		if testing.Short() && s.voters > 1 {
+		i++
+		if !isSelected(i, s) {
 			return
 		}
 		t.Run(name, func(t *testing.T) {

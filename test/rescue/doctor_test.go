@@ -149,12 +149,32 @@ var invisible = map[string]string{
 	"zookeeper partition-dir/marked-deleted":    "only ZooKeeper knows whether the topic was deleted",
 }
 
-// TestDoctorAgreesWithKafka compares doctor's prediction with every row of the table. With -short, it takes the
-// healthy nodes and every fifth of the other rows.
+// TestDoctorAgreesWithKafka compares doctor's prediction with the rows of the table, except those of the next test.
+// With -short, it takes the healthy nodes and one in 15 of the other rows.
 func TestDoctorAgreesWithKafka(t *testing.T) {
+	checkPredictions(t, func(i int, r row) bool { return isShortRow(i, r) || (!testing.Short() && !isGateRow(i, r)) })
+}
+
+// TestDoctorAgreesWithKafkaOnMoreRows has the rows that the gate adds to those of -short, so that it has one in five.
+func TestDoctorAgreesWithKafkaOnMoreRows(t *testing.T) {
+	skipLongTest(t)
+	checkPredictions(t, isGateRow)
+}
+
+func isShortRow(i int, r row) bool { return r.situation.name == "healthy" || i%15 == 0 }
+func isGateRow(i int, r row) bool  { return !isShortRow(i, r) && i%5 == 0 }
+
+func skipLongTest(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("unpacks many nodes")
+	}
+}
+
+func checkPredictions(t *testing.T, isSelected func(i int, r row) bool) {
 	recorded := mustReadTable(t)
 	for i, r := range allRows() {
-		if testing.Short() && r.situation.name != "healthy" && i%5 != 0 {
+		if !isSelected(i, r) {
 			continue
 		}
 		for _, set := range recorded.groupVersions(r.String()) {
@@ -222,6 +242,7 @@ func agrees(predicted forecast.Outcome, version string, results map[string]resul
 
 // TestTableIsComplete checks that the table has every row that applies, for the newest version that has its mode.
 func TestTableIsComplete(t *testing.T) {
+	skipLongTest(t)
 	recorded := mustReadTable(t)
 	for _, r := range allRows() {
 		version := referenceVersion(r.fixture)
