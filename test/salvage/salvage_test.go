@@ -29,7 +29,11 @@ var (
 	dump       = flag.Bool("salvage.dump", false, "list all batches of the replicas and of the result with each failure")
 )
 
-const shortRun = 100
+// By default, TestRecoveryPaths runs the first shortRun seeds, and TestMoreSeeds continues up to longRun.
+const (
+	shortRun = 25
+	longRun  = 100
+)
 
 // TestRecoveryPaths is the comparison. Its log has one line of figures for each path.
 func TestRecoveryPaths(t *testing.T) {
@@ -37,16 +41,43 @@ func TestRecoveryPaths(t *testing.T) {
 	if count == 0 {
 		count = shortRun
 	}
+	runSeeds(t, selectPaths(t), listSeeds(count), *faultCount)
+}
+
+func TestMoreSeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds of processor time")
+	}
+	if *seeds == 0 {
+		runSeeds(t, selectPaths(t), listSeeds(longRun)[shortRun:], *faultCount)
+	}
+}
+
+func listSeeds(count int) []uint64 {
 	list := make([]uint64, count)
 	for i := range list {
 		list[i] = *firstSeed + uint64(i)
 	}
-	runSeeds(t, selectPaths(t), list, *faultCount)
+	return list
 }
 
-// TestRareSeeds runs the seeds whose combinations of faults a short run is unlikely to meet.
+// TestRareSeeds runs every second of the seeds whose combinations of faults a short run is unlikely to meet.
 func TestRareSeeds(t *testing.T) {
-	runSeeds(t, selectPaths(t), rareSeeds, -1)
+	runSeeds(t, selectPaths(t), everySecond(rareSeeds), -1)
+}
+
+func TestRareSeedsRemaining(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds of processor time")
+	}
+	runSeeds(t, selectPaths(t), everySecond(rareSeeds[1:]), -1)
+}
+
+func everySecond(all []uint64) (selected []uint64) {
+	for i := 0; i < len(all); i += 2 {
+		selected = append(selected, all[i])
+	}
+	return selected
 }
 
 var rareSeeds = []uint64{
