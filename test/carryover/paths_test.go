@@ -209,9 +209,24 @@ var paths = []path{
 	},
 }
 
-// TestPaths runs each path, and compares the result with the source.
-func TestPaths(t *testing.T) {
+// costlyPath takes the most processor time, so -short leaves it out.
+const costlyPath = "recover-without-raft-state"
+
+// TestPaths runs each of the other paths, and compares the result with the source.
+func TestPaths(t *testing.T) { checkPaths(t, func(p path) bool { return p.name != costlyPath }) }
+
+func TestCostlyPath(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds of processor time")
+	}
+	checkPaths(t, func(p path) bool { return p.name == costlyPath })
+}
+
+func checkPaths(t *testing.T, isSelected func(path) bool) {
 	for _, p := range paths {
+		if !isSelected(p) {
+			continue
+		}
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
 			clitest.Run(t, 1, func(w *world.World) {
