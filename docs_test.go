@@ -130,6 +130,9 @@ func TestVocabulary(t *testing.T) {
 			if filepath.Ext(path) == ".go" {
 				_, line, _ = strings.Cut(line, "// ")
 			}
+			if line == "" {
+				continue // most lines of code have no comment
+			}
 			if word := avoidedWords.FindString(codeSpan.ReplaceAllString(line, "")); word != "" {
 				t.Errorf("%s:%d: %q: see the glossary in CONTRIBUTING.md", path, i+1, word)
 			}

@@ -67,11 +67,20 @@ func filesWithSuffix(t *testing.T, suffix string) (paths []string) {
 // reportFunc reports a violation on a line of the file that is being checked.
 type reportFunc func(line int, format string, args ...any)
 
-var styleRules = []func(sourceFile, reportFunc){
-	checkFormat, checkColumns, checkSizes, checkParentheses, checkDocComments,
+type styleRule func(sourceFile, reportFunc)
+
+var styleRules = []styleRule{checkColumns, checkSizes, checkParentheses, checkDocComments}
+
+func TestStyle(t *testing.T) { checkAllFiles(t, styleRules...) }
+
+func TestFormat(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes several times as long as all other rules")
+	}
+	checkAllFiles(t, checkFormat)
 }
 
-func TestStyle(t *testing.T) {
+func checkAllFiles(t *testing.T, rules ...styleRule) {
 	for _, path := range filesWithSuffix(t, ".go") {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -81,7 +90,7 @@ func TestStyle(t *testing.T) {
 		if ast.IsGenerated(s.ast) {
 			continue
 		}
-		for _, check := range styleRules {
+		for _, check := range rules {
 			check(s, func(line int, format string, args ...any) {
 				t.Errorf("%s:%d: %s", path, line, fmt.Sprintf(format, args...))
 			})
@@ -218,7 +227,7 @@ func TestStyleRulesDetectViolations(t *testing.T) {
 		"1\n\n" +
 		"type t interface{ " + strings.Repeat("m(); ", maxMethods) + "m() }\n"
 	var got []string
-	for _, check := range styleRules {
+	for _, check := range append(styleRules, checkFormat) {
 		check(parseSource(t, "bad.go", []byte(code)), func(line int, format string, args ...any) {
 			got = append(got, fmt.Sprintf("%d: %s", line, fmt.Sprintf(format, args...)))
 		})
