@@ -3,7 +3,6 @@ package reassign
 import (
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,34 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/client/session"
-	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/ident"
 )
 
-// Rate is the value of --throttle, in bytes per second. 0 means that the flag was not given.
+// Rate is a throttle in bytes per second. 0 means none.
 type Rate int64
-
-// Set parses a rate. With Type and String, it lets a Rate be the value of a flag.
-func (r *Rate) Set(text string) error {
-	rate, err := kafkatext.ParseRate(text, "B/s")
-	if err != nil || rate < 1 || rate >= math.MaxInt64 {
-		return exit.Usagef("use a rate of at least one byte per second, for example 10MiB/s")
-	}
-	*r = Rate(rate)
-	return nil
-}
-
-// Type names the kind of value in the help of a flag.
-func (*Rate) Type() string { return "rate" }
-
-func (r *Rate) String() string {
-	if *r == 0 {
-		return ""
-	}
-	return kafkatext.FormatRate(float64(*r), "B/s")
-}
 
 // throttle is the settings that throttle a plan, as kafka-reassign-partitions sets them.
 type throttle struct {

@@ -105,11 +105,12 @@ The help of each command states whether it is read-only or what it changes. For 
 }
 
 // trackStart wraps every command so that it sets *started when it begins to run. By then cobra has accepted the
-// command, flags and arguments, so later errors are not usage errors.
+// command, flags and arguments, so later errors are not usage errors, and the flags can be explained.
 func trackStart(cmd *cobra.Command, started *bool) {
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			*started = true
+			usage.ExplainBareRates(cmd)
 			return run(cmd, args)
 		}
 	}

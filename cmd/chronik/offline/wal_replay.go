@@ -42,7 +42,7 @@ type walReplayOptions struct {
 	topics  []string
 	prefix  string
 	create  bool
-	rate    float64
+	rate    int64
 	resume  string
 	config  string
 	timeout time.Duration
@@ -119,8 +119,8 @@ func newWalReplay(a *output.App) *cobra.Command {
 	f.StringVar(&o.prefix, "prefix", "", "with --to: add this prefix to every topic name")
 	f.BoolVar(&o.create, "create", false,
 		"with --to: create missing topics with the source's partition count and configuration")
-	f.Float64Var(&o.rate, "rate", 0,
-		"with --to: limit throughput to this many `MB` (1,000,000 bytes) per second; 0 means no limit")
+	usage.RateFlag(f, &o.rate, "rate", usage.RateSyntax{BareUnit: "MB", AllowsZero: true},
+		"with --to: limit throughput to `RATE`")
 	f.StringVar(&o.resume, "resume", "",
 		"with --to: resume `file` (default chronik-replay-ID.resume in the current directory)")
 	usage.DurationFlag(f, &o.timeout, "timeout", 2*time.Minute,
@@ -222,8 +222,8 @@ func (o *walReplayOptions) runCluster(ctx context.Context, a *output.App, dir st
 		}
 		topics[name] = as
 	}
-	if o.rate < 0 || o.timeout <= 0 {
-		return usage.Errorf("--rate must not be negative, and --timeout must be positive")
+	if o.timeout <= 0 {
+		return usage.Errorf("--timeout must be positive")
 	}
 	dialer, err := dial.Load(usage.CommandConfig(o.config), output.PromptPassword)
 	if err != nil {
@@ -244,7 +244,7 @@ func (o *walReplayOptions) runCluster(ctx context.Context, a *output.App, dir st
 		Prefix:      o.prefix,
 		Create:      o.create,
 		Resume:      o.resume,
-		Rate:        o.rate * 1e6,
+		Rate:        float64(o.rate),
 		Timeout:     o.timeout,
 		SkipDamaged: o.skipDamaged,
 		Progress:    bar.Update,

@@ -274,7 +274,10 @@ func CanonicalFlag(f *pflag.FlagSet, name string) pflag.NormalizedName {
 
 // invalidValue replaces the parser's error with a description of the values that the flag accepts.
 func invalidValue(e *pflag.InvalidValueError) error {
-	descriptions := map[string]string{"bool": "true or false", "duration": "a duration such as 30s, 5m or 7d"}
+	descriptions := map[string]string{
+		"bool": "true or false", "duration": "a duration such as 30s, 5m or 7d",
+		"rate": rateDescription,
+	}
 	expected := descriptions[e.GetFlag().Value.Type()]
 	if strings.Contains(e.GetFlag().Value.Type(), "int") {
 		expected = "an integer"

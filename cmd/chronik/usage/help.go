@@ -1,5 +1,5 @@
-// Package usage holds the command-line conventions that all commands share: common flags, parsing of times and
-// durations, help that fits a terminal, and suggestions for mistyped commands and flags.
+// Package usage holds the command-line conventions that all commands share: common flags, parsing of times,
+// durations and rates, help that fits a terminal, and suggestions for mistyped commands and flags.
 //
 // A usage error exits with code 2 and tells the user what to type instead.
 //

@@ -117,7 +117,7 @@ func TestStart(t *testing.T) {
 		{"start --yes", []any{adopting, adopting}, `true {}$`, 0, `adopted: 1 topic`},
 		{"start --wait", []any{plan, plan, copying, mirroring(written)}, ``, 0, `\(25 %\).*30 s left.*is complete`},
 		{"start --wait", []any{plan, plan, mirroring(stopped)}, ``, 1, `orders-0 has stopped.*is incomplete`},
-		{"start --rate=-1", nil, ``, exit.Usage, `invalid --rate`},
+		{"start --rate=-1", nil, ``, exit.Usage, `"--rate".* expected a rate`},
 		{"start --groups (", nil, ``, exit.Usage, `--groups is not a regular expression`},
 	})
 }

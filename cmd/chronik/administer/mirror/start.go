@@ -3,9 +3,7 @@ package mirror
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,7 +24,8 @@ const progressLogInterval = 10 * time.Second
 
 type startOptions struct {
 	changeOptions
-	from, topics, groups, rate              string
+	rate                                    int64
+	from, topics, groups                    string
 	excludeTopics, excludeGroups, copyAgain string
 	forward, wait                           bool
 }
@@ -48,7 +47,7 @@ they are.
 If the source is a chronik cluster that has promoted topics of this one, those topics become read-only
 and follow the source. The command then asks for confirmation; without a terminal, pass --yes.`,
 		Example: `  chronik mirror start --from kafka1:9092 --dry-run
-  chronik mirror start --from kafka1:9092 --rate 50 --wait
+  chronik mirror start --from kafka1:9092 --rate 50MB/s --wait
   chronik mirror start --forward-writes --rate 0`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -68,8 +67,8 @@ and follow the source. The command then asks for confirmation; without a termina
 	f.StringVar(&o.excludeGroups, "exclude-groups", "", "leave out the groups whose whole name matches `REGEXP`")
 	f.StringVar(&o.copyAgain, "copy-again", "",
 		"copy the topics that match `REGEXP` and were deleted here after their promotion")
-	f.StringVar(&o.rate, "rate", "",
-		"limit the whole cluster to `MB` per second, or to a rate such as 10MiB/s; 0 removes the limit")
+	usage.RateFlag(f, &o.rate, "rate", usage.RateSyntax{BareUnit: "MB", AllowsZero: true},
+		"limit the whole cluster to `RATE`")
 	f.BoolVar(&o.wait, "wait", false, "show the progress of the first copy, and return when it is complete")
 	o.addFlags(a, cmd)
 	cmd.MarkFlagsMutuallyExclusive("wait", "dry-run")
@@ -102,31 +101,11 @@ func (o *startOptions) parseChange(cmd *cobra.Command) (change operation.MirrorC
 	}
 	change.CopyAgain = o.copyAgain
 	if given("rate") {
-		rate, err := parseRate(o.rate)
-		if err != nil {
-			return change, err
-		}
-		change.Rate = &rate
+		change.Rate = &o.rate
 	}
 	return change, cmp.Or(checkPattern("--topics", o.topics), checkPattern("--groups", o.groups),
 		checkPattern("--exclude-topics", o.excludeTopics), checkPattern("--exclude-groups", o.excludeGroups),
 		checkPattern("--copy-again", o.copyAgain))
-}
-
-// parseRate returns the bytes per second of --rate. A number without a unit is in megabytes.
-func parseRate(text string) (int64, error) {
-	withUnit := text
-	if number, err := strconv.ParseFloat(text, 64); err == nil && number == 0 {
-		return 0, nil
-	} else if err == nil {
-		withUnit += "MB"
-	}
-	rate, err := kafkatext.ParseRate(withUnit, "B/s")
-	if err != nil || rate < 1 || rate >= math.MaxInt64 {
-		return 0, usage.Errorf("invalid --rate %s; use megabytes per second such as 50, a rate such as 10MiB/s, or 0 "+
-			"for no limit", text)
-	}
-	return int64(rate), nil
 }
 
 func (o *startOptions) run(a *output.App, s *session.Session, change operation.MirrorChange) error {

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/client/reassign"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
 )
 
@@ -19,7 +20,8 @@ const cancelKind = "partition-reassign-cancel"
 
 // ThrottleFlag adds --throttle to f.
 func ThrottleFlag(f *pflag.FlagSet, r *reassign.Rate) {
-	f.Var(r, "throttle", "limit what each node sends and receives for new replicas to `RATE`, such as 10MiB/s")
+	usage.RateFlag(f, (*int64)(r), "throttle", usage.RateSyntax{BareUnit: "B"},
+		"limit what each node sends and receives for new replicas to `RATE`")
 }
 
 // ApplyPlan submits a plan, and prints which reassignments the cluster accepted. started reports whether it accepted
