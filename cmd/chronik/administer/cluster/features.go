@@ -108,7 +108,7 @@ func describeFeatures(s *session.Session) ([]featureRow, error) {
 func newFinalizeCommand(a *output.App) *cobra.Command {
 	o := &struct {
 		remote.ClientOptions
-		downgrade, dryRun bool
+		downgrade, dryRun, yes bool
 	}{}
 	cmd := &cobra.Command{
 		Use:   "finalize [FEATURE=LEVEL...]",
@@ -116,7 +116,7 @@ func newFinalizeCommand(a *output.App) *cobra.Command {
 		Long: `Set features to the given levels. Without arguments, raise all features except metadata.version to
 their highest supported level. The request is rejected while any node runs a release that does not
 support a level. Afterwards, such a release can no longer open the nodes' data directories. If one
-update is rejected, none is applied.`,
+update is rejected, none is applied. On a terminal, the command asks before it raises a level.`,
 		Example: `  chronik cluster finalize
   chronik cluster finalize group.version=1
   chronik cluster finalize group.version=0 --downgrade`,
@@ -132,6 +132,12 @@ update is rejected, none is applied.`,
 			if len(updates) == 0 {
 				fmt.Fprintln(a.Err, "Nothing to do: the features are already at these levels.")
 				return remote.ReportChanges(a, s, "cluster-finalize", "change", "feature", nil)
+			}
+			if !o.dryRun {
+				if err := confirmUpgrades(a, o.yes, all, updates); err != nil {
+					return err
+				}
+				s.RenewTimeout() // the prompt may have used it up
 			}
 			req := kmsg.NewPtrUpdateFeaturesRequest()
 			req.FeatureUpdates = updates
@@ -159,9 +165,29 @@ update is rejected, none is applied.`,
 	}
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "have the cluster validate the levels, without finalizing them")
 	cmd.Flags().BoolVar(&o.downgrade, "downgrade", false, "allow levels that are lower than the finalized ones")
+	cmd.Flags().BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
 	o.AddFlags(cmd)
 	usage.FormatFlag(a, cmd)
 	return usage.WithEffect(cmd, usage.ChangesCluster)
+}
+
+// confirmUpgrades asks before a level rises. A later downgrade does not lower the format of the metadata.
+func confirmUpgrades(
+	a *output.App, yes bool, all []featureRow, updates []kmsg.UpdateFeaturesRequestFeatureUpdate,
+) error {
+	var raised []string
+	for _, u := range updates {
+		if slices.ContainsFunc(all, func(f featureRow) bool {
+			return f.Feature == u.Feature && f.Level < u.MaxVersionLevel && u.MaxVersionLevel <= f.Highest
+		}) {
+			raised = append(raised, fmt.Sprintf("%s=%d", u.Feature, u.MaxVersionLevel))
+		}
+	}
+	if len(raised) == 0 {
+		return nil
+	}
+	return a.ConfirmOrWarn(yes, "finalizing "+strings.Join(raised, ", ")+" ends the way back to an older release",
+		"A release that lacks one of these levels may no longer open the data directories, even after --downgrade.")
 }
 
 // featureUpdates parses FEATURE=LEVEL arguments. Without arguments it raises all features to their highest level,
