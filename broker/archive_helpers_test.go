@@ -45,7 +45,7 @@ func storeReadOnly(_ context.Context, op store.Operation, _ string, perform func
 
 // newArchiving returns a single node with an archive, and does not start it.
 func newArchiving(t *testing.T, disk vfs.FS, o ArchiveOptions, settings ...string) *brokertest.Node {
-	n := newNodeOn(t, disk, append([]string{"chronik.journal.segment.bytes=4194304"}, settings...)...)
+	n := newNodeOn(t, disk, settings...)
 	n.Options.Archive = o
 	return n
 }

@@ -38,10 +38,12 @@ func failOnError(t testing.TB, err error) {
 const (
 	noTrash = "chronik.undelete.ms=0" // makes a deletion permanent
 	noPeers = "chronik.peers="        // makes a single node of one that has a peer port
+
+	smallWALSegments = "chronik.journal.segment.bytes=65536"
 )
 
 // smallWAL configures a WAL that is small enough for a test to fill.
-var smallWAL = []string{"chronik.journal.segment.bytes=65536", "chronik.journal.max.bytes=262144"}
+var smallWAL = []string{smallWALSegments, "chronik.journal.max.bytes=262144"}
 
 // newNodeOn returns a single node on a disk, or on a file system that wraps one.
 func newNodeOn(t testing.TB, fs vfs.FS, settings ...string) *brokertest.Node {
@@ -118,7 +120,7 @@ type testCluster struct {
 
 // reserveCluster returns nodes with min.insync.replicas=2, and does not start them.
 func reserveCluster(t *testing.T, ids ...int32) *testCluster {
-	return &testCluster{brokertest.NewCluster(t, ids, "min.insync.replicas=2"), t}
+	return &testCluster{brokertest.NewCluster(t, ids, "min.insync.replicas=2", smallWALSegments), t}
 }
 
 // transferController makes a node the active controller.
