@@ -130,11 +130,13 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestPackageGroups checks that storage knows nothing of the cluster, and that internal knows nothing of chronik.
+// TestPackageGroups checks that storage knows nothing of the cluster, internal nothing of chronik, and walinspect,
+// which only reads, nothing of repair.
 func TestPackageGroups(t *testing.T) {
 	allowed := map[string][]string{
 		"broker/storage": {"broker/storage", "broker/config", "internal"},
 		"internal":       {"internal"},
+		"walinspect":     {"walinspect", "raftdump", "client", "broker", "internal"},
 	}
 	for _, p := range listPackages(t) {
 		for group, dirs := range allowed {

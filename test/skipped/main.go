@@ -1,7 +1,7 @@
 // Command skipped lists the tests that -short skips, so that .ci/run can run them without repeating the others. Each
 // line has a package and a pattern for go test's -run. Run it in the root of the repository.
 //
-// Its test checks that the nightly run enables each test that needs a flag or an environment variable.
+// Its test checks that the full run enables each test that needs a flag or an environment variable.
 package main
 
 import (

@@ -32,7 +32,7 @@ func TestSwitchesAreFound(t *testing.T) {
 // generators are the switches of functions that write test data and check nothing.
 var generators = []string{"-upgrade.write-restored"}
 
-func TestNightlyRunReachesEveryTest(t *testing.T) {
+func TestFullRunReachesEveryTest(t *testing.T) {
 	packages, err := parseTests(os.DirFS("../.."))
 	if err != nil {
 		t.Fatal(err)
