@@ -86,8 +86,8 @@ func skipLongTest(t *testing.T) {
 }
 
 // TestScripts runs the command line as a user would, in virtual time and on real files. Every file in testdata/script
-// is a test, except those of the lists below. Its nodes have clitest.Settings, unless it overrides them with
-// --set. Besides testscript's own commands and those of memberCmds and txnCmds, scripts can use:
+// is a test, except those of the lists below. Its nodes have clitest.Settings, or with --config only clitest.SmallWAL,
+// and --set overrides them. Besides testscript's own commands and those of memberCmds and txnCmds, scripts can use:
 //
 //	exits CODE ARGS...   runs chronik ARGS..., which must exit with CODE; with !, it must exit with another
 //	start DIR [ARGS...]  starts a node on DIR, waits until it is ready, and sets $KAFKA, $ADMIN and $PEER
@@ -317,7 +317,11 @@ func cmdStart(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	if simulation != nil {
 		enterScript(ts)
-		n.process = launchSimulated(append(serveArgs(args[0], clitest.Settings...), args[1:]...))
+		settings := clitest.Settings
+		if slices.Contains(args, "--config") { // --set would override the numbers of partitions in the file
+			settings = []string{clitest.SmallWAL}
+		}
+		n.process = launchSimulated(append(serveArgs(args[0], settings...), args[1:]...))
 	} else {
 		n.process = launchInScript(ts, append(serveArgs(args[0]), args[1:]...))
 	}

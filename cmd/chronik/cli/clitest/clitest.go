@@ -13,9 +13,11 @@ import (
 	"chronik.dev/chronik/test/sim/world"
 )
 
-// Settings are world.SmallSettings with a still smaller WAL, for tests that write few records. Preallocating segments
-// would otherwise take a fifth of their time.
-var Settings = slices.Concat(world.SmallSettings, []string{"chronik.journal.segment.bytes=131072"})
+// SmallWAL suits tests that write few records. Preallocating larger segments would take a fifth of their time.
+const SmallWAL = "chronik.journal.segment.bytes=131072"
+
+// Settings are world.SmallSettings with SmallWAL.
+var Settings = slices.Concat(world.SmallSettings, []string{SmallWAL})
 
 // Run is world.Run with chronik installed on all machines.
 func Run(t *testing.T, seed uint64, simulate func(w *world.World)) {
