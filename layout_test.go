@@ -6,6 +6,7 @@ package conventions
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -42,18 +44,25 @@ type goPackage struct {
 // listPackages returns the packages that have code other than tests. Imports and Deps list only this module's packages.
 func listPackages(t *testing.T) []goPackage {
 	t.Helper()
+	all, err := runGoList()
+	if err != nil || len(all) == 0 {
+		t.Fatalf("go list found %d packages: %v", len(all), err)
+	}
+	return all
+}
+
+var runGoList = sync.OnceValues(func() (all []goPackage, err error) {
 	cmd := exec.Command("go", "list", "-json=ImportPath,Dir,Name,Doc,Imports,Deps,GoFiles", "./...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, stderr.Bytes())
+		return nil, fmt.Errorf("%w\n%s", err, stderr.Bytes())
 	}
-	var all []goPackage
 	for dec := json.NewDecoder(bytes.NewReader(out)); dec.More(); {
 		var p goPackage
 		if err := dec.Decode(&p); err != nil {
-			t.Fatalf("go list: %v", err)
+			return nil, err
 		}
 		p.ImportPath = strings.TrimPrefix(p.ImportPath, module+"/")
 		p.parsesFlags = slices.Contains(p.Deps, "github.com/spf13/pflag")
@@ -63,11 +72,8 @@ func listPackages(t *testing.T) []goPackage {
 			all = append(all, p)
 		}
 	}
-	if len(all) == 0 {
-		t.Fatal("go list found no package")
-	}
-	return all
-}
+	return all, nil
+})
 
 func inModule(paths []string) (relative []string) {
 	for _, path := range paths {
