@@ -27,11 +27,11 @@ release: packages
 packages:
 	goreleaser release --clean $(if $(shell git tag --points-at HEAD 'v*'),--skip=publish,--snapshot) $(GORELEASER_FLAGS)
 
-# The unit tests, golden files and short transcripts, and one seed of each randomized test.
+# The tests that need only Go, and whose verdicts do not depend on the speed of the machine.
 test:
 	$(GO_TEST) -short ./...
 
-# Also the examples of the manual, upgrades, terminals and the other seeds.
+# Also the tests in real time, the examples of the manual, upgrades and the other seeds.
 test-full:
 	$(GO_TEST) ./...
 
