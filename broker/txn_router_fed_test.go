@@ -2,9 +2,9 @@ package broker_test
 
 import (
 	"testing"
+	"time"
 
 	. "chronik.dev/chronik/broker"
-
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/metadata/metapb"
 )
@@ -21,14 +21,14 @@ func testTakeoverAbortsOpenTransactions(t *testing.T) {
 		t.Fatal(r.Err)
 	}
 	n, l := m.Leader("t")
-	m.appendInTxn(l, txn.Producer{ID: 5})
+	n.WriteInTxn("t", time.Now(), txn.Producer{ID: 5}, 0, "k")
 	takeOver := &metapb.TakeOver{Cluster: true, LeaderEpoch: 1000}
 	if _, err := n.Meta().CommitAndReconcile(t.Context(), takeOver); err != nil {
 		t.Fatal(err)
 	}
 	m.Await("the abort marker", func() bool { return l.LastStable() == 2 })
 	_, l = m.Leader("t")
-	m.appendInTxn(l, txn.Producer{ID: 6})
+	n.WriteInTxn("t", time.Now(), txn.Producer{ID: 6}, 0, "k")
 	if n.Txns().AbortFedTransactions(); l.LogEnd() != 3 || l.LastStable() != 2 {
 		t.Fatalf("log end %d, last stable offset %d: the new transaction was ended", l.LogEnd(), l.LastStable())
 	}
