@@ -2,7 +2,6 @@ package broker
 
 import (
 	"chronik.dev/chronik/broker/archive/archiver"
-	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/trash"
 	"chronik.dev/chronik/broker/cleaner"
 	"chronik.dev/chronik/broker/cluster/guard"
@@ -28,10 +27,8 @@ func (b *Broker) Life() *node.Lifecycle                 { return b.life }
 func (b *Broker) Logs() *node.LogTable                  { return b.logs }
 func (b *Broker) Membership() *membership.Manager       { return b.membership }
 func (b *Broker) Meta() *node.MetaClient                { return b.meta }
-func (b *Broker) Monitor() *cleaner.Monitor             { return b.monitor }
 func (b *Broker) PeerHandler() peer.Handler             { return &peerHandler{txns: b.txns} }
 func (b *Broker) Replication() *serving.Replication     { return b.replication }
-func (b *Broker) Restorer() *restorer.Restorer          { return b.restorer }
 func (b *Broker) Rounds() *node.ReconcileRounds         { return b.rounds }
 func (b *Broker) Space() *node.DiskSpace                { return b.space }
 func (b *Broker) Storage() *node.Storage                { return b.storage }

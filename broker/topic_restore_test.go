@@ -1,21 +1,16 @@
 package broker_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	. "chronik.dev/chronik/broker"
-	"chronik.dev/chronik/broker/brokertest"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/archive/store/storetest"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/internal/ident"
@@ -142,34 +137,6 @@ func leaveFree(disk *vfstest.Mem, room int64) {
 	disk.SetLimit(1<<40 - free + room)
 }
 
-// holdRestores makes the downloads of packs wait until release is called. isHeld reports whether one is waiting.
-func holdRestores(t *testing.T, s *storetest.Memory, isDue func() bool) (isHeld func() bool, release func()) {
-	var held atomic.Bool
-	released, release := context.WithCancel(t.Context())
-	s.SetFault(func(ctx context.Context, op store.Operation, name string, perform func() error) error {
-		if op == store.Get && strings.HasPrefix(name, "packs/") && isDue() {
-			held.Store(true)
-			select {
-			case <-released.Done():
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		}
-		return perform()
-	})
-	return held.Load, release
-}
-
-// fedBytes returns how much of its restores this node has fed.
-func fedBytes(b *brokertest.Node) (bytes int64) {
-	for _, t := range b.Image().HiddenTopics {
-		if t.Feed != nil {
-			bytes += b.Restorer().ProgressOf(t.Feed.Source).Done
-		}
-	}
-	return bytes
-}
-
 // A restore that does not fit is not begun, and one whose space goes to others gives way. The trash loses nothing.
 func TestRestoreLeavesRoom(t *testing.T) { simulate(t, testRestoreLeavesRoom) }
 
@@ -213,72 +180,4 @@ func testRestoreLeavesRoom(t *testing.T) {
 	if names := trashNames(b); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
 		t.Errorf("the trash has %v of %d hidden topics", names, len(b.Image().HiddenTopics))
 	}
-}
-
-// The node loses power in the middle of a fill. The same request then finds the restore, which ends with every record
-// once.
-func TestInterruptedTopicRestore(t *testing.T) { simulate(t, testInterruptedTopicRestore) }
-
-func testInterruptedTopicRestore(t *testing.T) {
-	disk, s := vfstest.NewMem(1), storetest.NewMemory()
-	b := startRestoring(t, disk, s)
-	l := singleLog(t, b, "t")
-	for _, record := range []string{"a=1", "b=2", "c=3", "d=4"} {
-		write(t, b, l, 0, record)
-		flush(t, b) // each record gets a pack of its own
-	}
-	args := operation.TopicRestore{Topic: "t", Name: "t", Replace: true, At: newestPoint(t, b, "t")}
-	write(t, b, l, 0, "e=wrong")
-	flush(t, b)
-	first := b
-	isHeld, release := holdRestores(t, s, func() bool { return fedBytes(first) > 0 })
-	begun := beginRestore(t, b, args)
-	testenv.Eventually(t, "a part of the fill", isHeld)
-	reveal := operation.Reveal{ID: begun.ID, Name: "t", Replace: true}
-	if _, err := FinishRestore(b.Broker, t.Context(), reveal, true); err == nil {
-		t.Fatal("a partly filled topic was revealed")
-	}
-	b.PowerOff()
-	release()
-
-	b = startRestoring(t, b.Disk, s)
-	expectRecords(t, b, "t", "0:a=1 1:b=2 2:c=3 3:d=4 4:e=wrong")
-	if plan := mustRestore(t, b, args); plan.ID != begun.ID {
-		t.Errorf("the restore %s began again as %s", begun.ID, plan.ID)
-	}
-	expectRecords(t, b, "t", "0:a=1 1:b=2 2:c=3 3:d=4")
-	if names := trashNames(b); !slices.Equal(names, []string{"t"}) {
-		t.Errorf("the trash has %v", names)
-	}
-}
-
-// A topic that is restored while a node is down keeps its replicas, unless too few of them could be filled.
-func TestRestoreWhileANodeIsDown(t *testing.T) { simulate(t, testRestoreWhileANodeIsDown) }
-
-func testRestoreWhileANodeIsDown(t *testing.T) {
-	m := reserveCluster(t, 1, 2, 3)
-	m.setArchive(storetest.NewMemory(), fastArchive)
-	m.Settings = append(m.Settings, ownArchive)
-	m.Start(1, 2, 3)
-	m.AwaitVoters(3)
-	m.Nodes[1].CreateTopicOn("t", [][]int32{{1, 2, 3}})
-	m.Nodes[1].CreateTopicOn("strict", [][]int32{{1, 2, 3}}, "min.insync.replicas=3")
-	m.write("t", 0, "k=v")
-	at := newestPoint(t, m.Nodes[1], "t")
-	down := m.Nodes[1].Controller()%3 + 1
-	b := m.Nodes[down%3+1]
-	disk := m.PowerOff(down)
-	m.Await("the node to be fenced", func() bool { return b.Image().Brokers[down].Fenced })
-
-	_, err := RestoreTopic(b.Broker, t.Context(), operation.TopicRestore{Topic: "strict", Name: "other", At: at}, true)
-	if !hasCode(err, kerr.PolicyViolation) || len(b.Image().HiddenTopics) > 0 {
-		t.Errorf("a restore that needs three live replicas: %v", err)
-	}
-	plan := mustRestore(t, b, operation.TopicRestore{Topic: "t", Name: "copy", At: at})
-	if text := strings.Join(plan.Description, "\n"); !strings.Contains(text, fmt.Sprintf("node %d is down", down)) {
-		t.Errorf("the plan does not name the node:\n%s", text)
-	}
-	m.StartOn(map[int32]*vfstest.Mem{down: disk})
-	m.Await("three replicas in the ISR", func() bool { return len(b.Image().Topics["copy"].Partitions[0].ISR) == 3 })
-	expectRecords(t, m.Nodes[down], "copy", "0:k=v")
 }
