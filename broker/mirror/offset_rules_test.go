@@ -6,6 +6,7 @@ import (
 
 	"chronik.dev/chronik/broker/coordinator"
 	"chronik.dev/chronik/broker/coordinator/group"
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -62,5 +63,33 @@ func TestCommitsWithoutMembersAreActivity(t *testing.T) {
 			t.Errorf("step %d: the obstacle is %q", i, obstacle)
 		}
 		old = g
+	}
+}
+
+// This cluster owns an offset that a group has claimed. Without a claim, it owns only an offset that it holds, and only
+// if the group or the topic was in use here before claims were recorded.
+func TestFindOwner(t *testing.T) {
+	id := ident.TopicPartition{Partition: 1}
+	claimed := metadata.GroupClaims{Offsets: map[ident.TopicPartition]int64{id: 7}}
+	other := metadata.GroupClaims{Offsets: map[ident.TopicPartition]int64{{Partition: 2}: 7}}
+	for name, c := range map[string]struct {
+		claims              metadata.GroupClaims
+		ownsOffsets, isHeld bool
+		isOwned             bool
+		base                int64
+	}{
+		"a copied offset":              {metadata.GroupClaims{}, false, true, false, noOffset},
+		"a claimed offset":             {claimed, false, true, true, 7},
+		"a claim before its write":     {claimed, false, false, true, 7},
+		"a claim of another partition": {other, false, true, false, noOffset},
+		"an earlier group":             {metadata.GroupClaims{All: true}, false, true, true, noOffset},
+		"an earlier group's gap":       {metadata.GroupClaims{All: true}, false, false, false, noOffset},
+		"an earlier topic":             {metadata.GroupClaims{}, true, true, true, noOffset},
+		"an earlier topic's gap":       {metadata.GroupClaims{}, true, false, false, noOffset},
+	} {
+		topic := &metadata.Topic{Mirror: &metadata.TopicMirror{OwnsOffsets: c.ownsOffsets}}
+		if f := findOwner(c.claims, topic, id, c.isHeld); f.isOwned != c.isOwned || f.base != c.base {
+			t.Errorf("%s: %+v", name, f)
+		}
 	}
 }
