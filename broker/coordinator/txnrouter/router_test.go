@@ -31,6 +31,8 @@ import (
 //	log TOPIC...                  prints the records and the last stable offset at the leader
 //	delete|undelete TOPIC         moves a topic to the trash, and back
 //	power-off|power-on NODE       the latter accepts settings
+//	cut NODE NODE, reconnect      cuts one link, and restores it
+//	controller NODE               moves the active controller
 //	jump to=DURATION              sets all wall clocks ahead
 //	problems                      prints the hanging transactions that the nodes report, and those they have aborted
 func TestScripts(t *testing.T) {
@@ -83,6 +85,15 @@ func (s *script) run(step brokertest.Step) string {
 		s.syncMetadata()
 	case "power-off":
 		s.nodes[step.Words[0]].PowerOff()
+	case "cut":
+		brokertest.Cut(s.nodes[step.Words[0]], s.nodes[step.Words[1]])
+	case "reconnect":
+		brokertest.Reconnect()
+	case "controller":
+		to := s.nodes[step.Words[0]]
+		if from := s.cluster.Nodes[to.Controller()]; from != to {
+			s.must(from.TransferLeadership(s.t.Context(), to.NodeID()))
+		}
 	case "jump":
 		for _, n := range s.nodes {
 			n.SetClock(step.Duration("to"))
