@@ -112,8 +112,8 @@ func TestClusterRestoreNeedsRoom(t *testing.T) { simulate(t, testClusterRestoreN
 func testClusterRestoreNeedsRoom(t *testing.T) {
 	source, s := startSource(t, 900_000)
 	source.PowerOff()
-	n := restoreFrom(brokertest.NewNode(t), s)
-	n.Disk.SetLimit(3 << 20)
+	n := restoreFrom(brokertest.NewNode(t, "chronik.disk.reserve.bytes=67108864"), s)
+	n.Disk.SetLimit(66 << 20) // 2 MiB above the reserve, for 3.6 MB of records
 	err := n.TryStart(t.Context())
 	if e, ok := errors.AsType[*restorer.Error](err); !ok || e.HasBegun || !errors.Is(err, restorer.ErrNoRoom) {
 		t.Fatalf("the startup ends with %v", err)
