@@ -153,13 +153,16 @@ func (p *patch) writeOverlay(work string) (string, error) {
 	return name, os.WriteFile(name, text, 0o600)
 }
 
+// buildFlags are those of `make test`. Catchers in virtual time need the tag synctests.
+const buildFlags = "-trimpath -tags=grpcnotrace,synctests"
+
 // goCommand runs a go command. The flags are passed in GOFLAGS, so they also apply to builds that the tests start.
 func goCommand(ctx context.Context, command, flags string) (string, error) {
 	args := strings.Fields(command)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that cancellation also kills the children of go
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" "+flags)
+	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" "+buildFlags+" "+flags)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
