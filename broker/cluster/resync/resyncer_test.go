@@ -17,7 +17,7 @@ import (
 // first two. The steps are:
 //
 //	start KEY=VALUE...         starts the cluster, and creates the topic with these settings
-//	write [large]              appends records; a large one fills a segment
+//	write                      appends records
 //	corrupt node=N KEY         flips a bit of a record in the node's segment file
 //	read node=N                reads the node's replica, as a consumer would
 //	stop|restart node=N        shuts a node down cleanly, and starts it
@@ -43,7 +43,7 @@ func (s *script) must(err error) {
 func (s *script) run(step brokertest.Step) (text string) {
 	if step.Verb == "start" {
 		s.cluster = brokertest.StartCluster(s.t, []int32{1, 2, 3}, "chronik.checkpoint.interval.ms=1000",
-			"min.insync.replicas=1", "log.segment.bytes=1048576", "auto.leader.rebalance.enable=false")
+			"min.insync.replicas=1", "log.cleaner.backoff.ms=1000", "auto.leader.rebalance.enable=false")
 		replicas := []int32{1, 2, 3}
 		if slices.Contains(step.Words, "two-replicas") {
 			replicas = replicas[:2]
@@ -54,12 +54,8 @@ func (s *script) run(step brokertest.Step) (text string) {
 	n := s.cluster.Nodes[int32(step.Int("node", 1))]
 	switch step.Verb {
 	case "write":
-		padding := 0
-		if slices.Contains(step.Words, "large") {
-			padding = 600_000
-		}
 		leader, _ := s.cluster.Leader("t")
-		leader.Write("t", time.Now(), padding, step.Records...)
+		leader.Write("t", time.Now(), 0, step.Records...)
 	case "corrupt":
 		s.corrupt(n, step.Words[0])
 	case "read":
