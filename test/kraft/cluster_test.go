@@ -213,8 +213,30 @@ func (c *cluster) follow(line string) string {
 	return out
 }
 
-// recover follows the advice of doctor on the damaged nodes. That advice is to collect every node.
+// recover follows the advice of doctor on the damaged nodes, up to the application of the plan.
 func (c *cluster) recover(damaged ...*node) {
+	c.Helper()
+	c.expectApplied(c.collectAndPlan(damaged), damaged)
+}
+
+var lastResortLine = regexp.MustCompile(`(?m)^ +on node \d+: (chronik .*)$`)
+
+// recoverAsLastResort is recover for a plan that finds a partition on no node, and so does not advise its application.
+func (c *cluster) recoverAsLastResort(damaged ...*node) {
+	c.Helper()
+	plan := c.collectAndPlan(damaged)
+	if !strings.Contains(plan, "only if it is lost for good") || nextLine.MatchString(plan) {
+		c.Fatal("the plan is not described as the last resort")
+	}
+	var out string
+	for _, line := range lastResortLine.FindAllStringSubmatch(plan, -1) {
+		out = c.follow(line[1])
+	}
+	c.expectApplied(out, damaged)
+}
+
+// collectAndPlan follows the advice of doctor, which is to collect every node. It returns the last output.
+func (c *cluster) collectAndPlan(damaged []*node) string {
 	c.Helper()
 	var out string
 	for _, n := range c.nodes {
@@ -229,7 +251,15 @@ func (c *cluster) recover(damaged ...*node) {
 		out = c.run(line)
 	}
 	next := nextLine.FindStringSubmatch(out)
-	if next == nil || !strings.Contains(c.follow(next[1]), "To undo it") {
+	if next == nil {
+		c.Fatal("the collection has no next step")
+	}
+	return c.follow(next[1])
+}
+
+func (c *cluster) expectApplied(output string, damaged []*node) {
+	c.Helper()
+	if !strings.Contains(output, "To undo it") {
 		c.Fatal("the recovery was not applied")
 	}
 	for _, n := range damaged {

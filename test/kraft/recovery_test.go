@@ -213,7 +213,7 @@ func TestAllMetadataIsLost(t *testing.T) {
 	for _, n := range c.nodes {
 		c.remove(n, metadataLog, "bootstrap.checkpoint", "deleted-1")
 	}
-	c.recover(c.nodes...)
+	c.recoverAsLastResort(c.nodes...)
 	c.start(c.nodes...)
 	c.check(w)
 	c.expectMetadata("[deleted orders] retention=-1 users=0 acls=0")
