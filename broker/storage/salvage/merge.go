@@ -313,9 +313,31 @@ func (p *pass) checkGap(gap view) (int, view, error) {
 			return source, v, err
 		}
 		gap.end = min(gap.end, v.end)
-		gap.missing = gap.missing || (v.missing && !onlyEmpty)
+		if v.missing && !onlyEmpty && !gap.missing {
+			hasRecords, err := p.hasRecordsOf(s)
+			if err != nil {
+				return p.source, gap, err
+			}
+			gap.missing = !hasRecords
+		}
 	}
 	return p.source, gap, nil
+}
+
+// hasRecordsOf reports whether the current source has records of a stretch, although another one has supplied them. It
+// has then kept their marker too.
+func (p *pass) hasRecordsOf(s *stretch) (bool, error) {
+	for _, offset := range []int64{s.named, s.last.BaseOffset} {
+		v, err := p.cursors[p.source].at(offset, false)
+		if err != nil {
+			return false, err
+		}
+		if h := &v.header; v.raw != nil && !v.isEdited() && h.Count > 0 && h.IsTransactional() && !h.IsControl() &&
+			h.ProducerID == s.last.ProducerID {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // take adds a batch or a gap of a source to the log.
