@@ -81,7 +81,8 @@ func TestCompare(t *testing.T) {
 		"one that joins": {
 			[]*Dir{good(1), good(2), {FS: empty, Path: "/n3/raft", Root: "/n3"}}, "", 0, "", "no metadata yet",
 		},
-		"a snapshot": {[]*Dir{good(1), good(2), wrong(3)}, "metadata", 5, "/n3", ""},
+		"a snapshot":               {[]*Dir{good(1), good(2), wrong(3)}, "metadata", 5, "/n3", ""},
+		"a snapshot of one of two": {[]*Dir{good(1), wrong(2)}, "metadata", 5, UnknownSuspect, ""},
 	} {
 		got, err := Compare(c.dirs)
 		must(t, err)

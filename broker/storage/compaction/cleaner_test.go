@@ -98,6 +98,35 @@ func TestHorizons(t *testing.T) {
 	}
 }
 
+// TestMarkerOutlivesItsRecords cleans a committed transaction whose record stays, wherever in the log it begins.
+func TestMarkerOutlivesItsRecords(t *testing.T) {
+	const producer = 9
+	for _, first := range []int64{0, 1, 40} {
+		b := batch.NewBuilder(batch.None)
+		b.SetFlags(batch.FlagTransactional)
+		b.Append(5, []byte("k"), []byte("v"), nil)
+		data, err := b.Bytes(first, 2, producer, 1, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		marker := batch.Marker{Commit: true}.Encode(5, producer, 1)
+		batch.SetBaseOffset(marker, first+1)
+		c := New(Rules{
+			OffsetMap: NewOffsetMap(1<<10, 9), CleanEnd: 50, Now: 1000, MinReplicaEnd: 50, DecompressLimit: 1 << 20,
+		})
+		for _, raw := range [][]byte{data, marker} {
+			h, err := batch.CheckStored(raw)
+			if err != nil {
+				t.Fatal(err)
+			}
+			// A changed marker has a delete horizon, after which it would be removed.
+			if out, err := c.CleanBatch(&h, raw); err != nil || !slices.Equal(out, raw) {
+				t.Errorf("the batch at offset %d of a transaction from %d was changed (%v)", h.BaseOffset, first, err)
+			}
+		}
+	}
+}
+
 func records(t *testing.T, raw []byte) (out []string) {
 	t.Helper()
 	if err := batch.Records(raw, 1<<20, func(r batch.Record) error {

@@ -112,6 +112,33 @@ func TestFollowACompactedLog(t *testing.T) {
 	}
 }
 
+// TestGapsSurviveACrash replays a follower's WAL with gaps of several lengths between its batches.
+func TestGapsSurviveACrash(t *testing.T) {
+	for gap := int64(1); gap <= 3; gap++ {
+		r, cfg := newRig(t), logstate.DefaultConfig()
+		cfg.Compact = true
+		l := r.follower(cfg, 1)
+		checkpointed := r.durableCheckpoint(l)
+		x := Excerpt{End: gap + 2, Epochs: []logstate.EpochEntry{{Epoch: 1}}}
+		for _, offset := range []int64{0, gap + 1} {
+			raw := makeRecord(r.now, fmt.Sprint("k", offset), []byte("v"))
+			batch.SetBaseOffset(raw, offset)
+			batch.SetLeaderEpoch(raw, 1)
+			x.Batches = append(x.Batches, raw...)
+		}
+		done := make(chan error, 1)
+		l.AppendReplicated(x, 1, func(_ int64, err error) { done <- err })
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+		r.wal.wait.Wait()
+		again := &rig{t: t, fs: r.fs.Kill(), wal: r.wal, now: r.now, saved: map[string][]byte{}}
+		if l, _ = again.reopen(checkpointed, l.Config()); l.LogEnd() != x.End {
+			t.Errorf("after a gap of %d offsets, the log ends at %d instead of %d", gap, l.LogEnd(), x.End)
+		}
+	}
+}
+
 func (r *rig) checkSameLog(leader, l *Log) {
 	r.t.Helper()
 	mine, end := l.Epochs()
