@@ -10,12 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/ident"
 )
 
 // Rate is a throttle in bytes per second. 0 means none.
 type Rate int64
+
+func (r Rate) String() string { return kafkatext.FormatRate(float64(r), "B/s") }
 
 // throttle is the settings that throttle a plan, as kafka-reassign-partitions sets them.
 type throttle struct {
