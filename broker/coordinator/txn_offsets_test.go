@@ -43,8 +43,12 @@ func TestMarkedWhileLoading(t *testing.T) {
 
 // commitInTxn commits offset 42 of partition t-0 for the group "g" in a transaction of producer 7.
 func (n *node) commitInTxn(member string, generation int32) group.Code {
+	return n.commitInTxnOf(7, member, generation)
+}
+
+func (n *node) commitInTxnOf(producer int64, member string, generation int32) group.Code {
 	req := &kmsg.TxnOffsetCommitRequest{
-		Version: 5, TransactionalID: "x", Group: "g", ProducerID: 7, MemberID: member, Generation: generation,
+		Version: 5, TransactionalID: "x", Group: "g", ProducerID: producer, MemberID: member, Generation: generation,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{
 			{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 42, LeaderEpoch: -1}}},
 		},
@@ -138,6 +142,23 @@ func TestTxnOffsetsFollowTheLog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestOffsetOfTwoTransactions: an offset stays unstable until the last transaction that may change it has ended.
+func TestOffsetOfTwoTransactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(newMemoryStore())
+		defer n.Close()
+		n.load(t)
+		n.commitInTxnOf(7, "", -1)
+		n.commitInTxnOf(8, "", -1)
+		n.endTxn(true)
+		stable := fetch(7, "g", "t", 0)
+		stable.RequireStable = true
+		if p := call(n.OffsetFetch, stable).Topics[0].Partitions[0]; p.ErrorCode != 88 {
+			t.Errorf("after the first marker: %+v", p)
+		}
+	})
 }
 
 // TestTxnOffsetCommitDuringDelete: a group that is being deleted rejects transactional offsets.

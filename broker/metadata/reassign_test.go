@@ -13,7 +13,7 @@ import (
 
 // reassignRun is a cluster of five nodes with one partition, which is reassigned while nodes fail. No disk is lost.
 type reassignRun struct {
-	t     *rapid.T
+	t     rapid.TB
 	s     *State
 	p     *Proposer
 	index uint64
@@ -92,19 +92,40 @@ func (m *reassignRun) proposeISR(pick func(int32) bool) Result {
 	})
 }
 
+// TestReassignmentNeedsLiveTargets moves a partition to a replica that is down but still in the ISR.
+func TestReassignmentNeedsLiveTargets(t *testing.T) {
+	m := &reassignRun{t: t, s: New(), p: NewProposer(tid(30))}
+	m.registerAll(1, 2, 3)
+	m.apply(&metapb.CreateTopic{Name: "t", Id: bid(1), Partitions: assignment(1, 1, 2, 3)})
+	for _, n := range []int32{3, 2} {
+		m.apply(&metapb.FenceBroker{NodeId: n, BrokerEpoch: m.s.Image().Brokers[n].Epoch, MinIsr: 2})
+	}
+	m.apply(&metapb.AssignReplicas{
+		Partitions: []*metapb.Reassignment{{TopicId: bid(1), Target: []int32{2}}}, MinIsr: 2,
+	})
+	if p := m.partition(); !slices.Contains(p.ISR, 2) || p.Leader != 1 || len(p.Target) == 0 {
+		t.Errorf("the partition has moved to a node that is down: %+v", *p)
+	}
+}
+
+// registerAll registers nodes, and raises the format to the one that has reassignments.
+func (m *reassignRun) registerAll(nodes ...int32) {
+	for _, n := range nodes {
+		m.apply(&metapb.RegisterBroker{NodeId: n, Incarnation: bid(byte(n)), Format: 2})
+	}
+	m.apply(&metapb.RaiseFormat{Format: 2})
+	for _, n := range nodes {
+		m.register(n, byte(n))
+	}
+}
+
 // TestReassignment checks that the ISR stays large enough whatever fails during a reassignment, and that the
 // reassignment completes once all nodes are back.
 func TestReassignment(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &reassignRun{t: t, s: New(), p: NewProposer(tid(30))}
 		nodes := []int32{7, 11, 42, 43, 99}
-		for _, n := range nodes {
-			m.apply(&metapb.RegisterBroker{NodeId: n, Incarnation: bid(byte(n)), Format: 2})
-		}
-		m.apply(&metapb.RaiseFormat{Format: 2})
-		for _, n := range nodes {
-			m.register(n, byte(n))
-		}
+		m.registerAll(nodes...)
 		replicas := func() []int32 {
 			return rapid.SliceOfNDistinct(rapid.SampledFrom(nodes), 1, 5, rapid.ID[int32]).Draw(t, "replicas")
 		}

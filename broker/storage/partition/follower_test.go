@@ -139,6 +139,27 @@ func TestGapsSurviveACrash(t *testing.T) {
 	}
 }
 
+// TestRetentionStopsAtTheHighWatermark lets all segments expire, of which only the first ones are committed.
+func TestRetentionStopsAtTheHighWatermark(t *testing.T) {
+	r, cfg := newRig(t), logstate.DefaultConfig()
+	cfg.SegmentBytes = 400
+	cfg.Replicated = true
+	l := r.create(cfg)
+	l.BeginEpoch(1)
+	for range 24 {
+		l.Append(makeBatch(1, "v", -1, -1, -1, r.now), AppendInfo{LeaderEpoch: 1}, func(Appended, error) {})
+		r.wal.wait.Wait()
+	}
+	const committed = 13
+	l.Commit(1, committed, 0)
+	r.durableCheckpoint(l)
+	l.ApplyRetention(r.now+2*cfg.RetentionMs, true)
+	r.wal.wait.Wait()
+	if start := l.LogStart(); l.LogEnd() != 24 || start == 0 || start > committed {
+		t.Errorf("retention has left [%d, %d), and %d records are committed", start, l.LogEnd(), committed)
+	}
+}
+
 func (r *rig) checkSameLog(leader, l *Log) {
 	r.t.Helper()
 	mine, end := l.Epochs()

@@ -236,3 +236,25 @@ func TestTruncateInsideABatch(t *testing.T) {
 		t.Fatal(l2.LogEnd(), readValues(t, l2))
 	}
 }
+
+// TestReplayedTruncationRemovesEpochs checks that the epochs of truncated records do not return after a crash.
+func TestReplayedTruncationRemovesEpochs(t *testing.T) {
+	r := newRig(t)
+	l := r.create(logstate.DefaultConfig())
+	for epoch := range int32(3) {
+		l.BeginEpoch(epoch + 1)
+		r.mustAppend(l, makeBatch(2, "v", -1, 0, -1, r.now))
+	}
+	st := r.durableCheckpoint(l)
+	if err := l.Truncate(2); err != nil {
+		t.Fatal(err)
+	}
+	r.wal.wait.Wait()
+	again := &rig{t: t, fs: r.fs.Kill(), wal: r.wal, now: r.now, saved: map[string][]byte{}}
+	replayed, _ := again.reopen(st, logstate.DefaultConfig())
+	if epochs, end := replayed.Epochs(); end != 2 || slices.ContainsFunc(epochs, func(e logstate.EpochEntry) bool {
+		return e.Start > end
+	}) {
+		t.Errorf("a log that ends at %d has the epochs %v", end, epochs)
+	}
+}
