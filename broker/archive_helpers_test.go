@@ -1,11 +1,10 @@
 package broker_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -131,20 +130,11 @@ func clean(t *testing.T, b *brokertest.Node) {
 // describeRecords returns OFFSET:KEY=VALUE for the records from an offset on.
 func describeRecords(t *testing.T, batches []byte, from int64) (records []string) {
 	t.Helper()
-	err := batch.Each(batches, func(_ batch.Header, raw []byte) error {
-		return batch.Records(raw, 1<<24, func(r batch.Record) error {
-			text := fmt.Sprintf("%d:%s", r.Offset, r.Key)
-			if r.Value != nil {
-				text += "=" + string(bytes.TrimRight(r.Value, "\x00"))
-			}
-			if r.Offset >= from {
-				records = append(records, text)
-			}
-			return nil
-		})
-	})
-	if err != nil {
-		t.Fatal(err)
+	for record := range strings.FieldsSeq(brokertest.DescribeBatches(t, batches)) {
+		text, _, _ := strings.Cut(record, ":")
+		if offset, _ := strconv.ParseInt(text, 10, 64); offset >= from {
+			records = append(records, record)
+		}
 	}
 	return records
 }

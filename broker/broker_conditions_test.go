@@ -56,7 +56,7 @@ func testReadyButNotInSync(t *testing.T) {
 	m := newCluster(t, 1, 2, 3)
 	m.AwaitVoters(3)
 	follower := m.createReplicated("t")%3 + 1
-	m.fillDisk(follower, 1<<20)
+	leaveFree(t, m.Nodes[follower].Disk, 1<<20)
 	m.Await("the condition", func() bool {
 		h := m.Nodes[follower].Health()
 		return h.Ready && condition.Has(h.Conditions, condition.NotInSync)

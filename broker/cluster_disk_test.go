@@ -12,17 +12,6 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-// fillDisk limits the disk of a node so that only the given number of bytes is free.
-func (m *testCluster) fillDisk(id int32, room int64) {
-	m.t.Helper()
-	m.Nodes[id].Disk.SetLimit(1 << 40)
-	free, err := m.Nodes[id].Disk.Free("data")
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	m.Nodes[id].Disk.SetLimit(1<<40 - free + room)
-}
-
 // createReplicated creates a topic with three in-sync replicas and one record, and returns its leader.
 func (m *testCluster) createReplicated(topic string) int32 {
 	m.t.Helper()
@@ -46,7 +35,7 @@ func TestFullDisks(t *testing.T) {
 			m.AwaitVoters(3)
 			full, acked := m.createReplicated("t"), int64(1)
 			for range 3 {
-				m.fillDisk(full, room)
+				leaveFree(t, m.Nodes[full].Disk, room)
 				m.Await("a leader with disk space", func() bool {
 					p := m.Nodes[full%3+1].Image().Topics["t"].Partitions[0]
 					return p.Leader != full && !slices.Contains(p.ISR, full)
@@ -76,7 +65,7 @@ func testAllDisksFull(t *testing.T) {
 	leader := m.createReplicated("t")
 	// The leader's disk fills last. Otherwise its leadership could be on its way to a node that still had space.
 	for _, id := range []int32{leader%3 + 1, (leader+1)%3 + 1, leader} {
-		m.fillDisk(id, 8<<20)
+		leaveFree(t, m.Nodes[id].Disk, 8<<20)
 		m.Await("every node to know that the disk is full", func() bool {
 			for _, n := range m.Running() {
 				if !n.Space().IsFull(id) {

@@ -142,12 +142,12 @@ func testDeletionHoldOnOneNode(t *testing.T) {
 			return [3]bool{sized.LogStart() > 0, compacted.Size() < size, len(trashNames(b)) == 0}
 		}
 		deletes()
-		leaveFree(disk, b.Space().LowBelow()-300_000)
+		leaveFree(t, disk, b.Space().LowBelow()-300_000)
 		b.Storage().CheckDiskSpace()
 		if got := deletes(); got != [3]bool{} {
 			t.Fatalf("marker %q: deleted by retention, compaction and the trash: %v", marker, got)
 		}
-		leaveFree(disk, 1<<40)
+		leaveFree(t, disk, 1<<40)
 		mustResumeDeletion(t, b)
 		testenv.Eventually(t, "deletion to resume", func() bool { return deletes() == [3]bool{true, true, true} })
 	}

@@ -90,6 +90,15 @@ func verifyDisk(t testing.TB, mem *vfstest.Mem) {
 	}
 }
 
+// leaveFree limits a disk so that it has this much free space.
+func leaveFree(t testing.TB, disk *vfstest.Mem, room int64) {
+	t.Helper()
+	disk.SetLimit(1 << 40)
+	free, err := disk.Free(brokertest.DataDir)
+	failOnError(t, err)
+	disk.SetLimit(1<<40 - free + room)
+}
+
 // mustCreate creates a topic with one partition and returns its log.
 func mustCreate(t testing.TB, b *brokertest.Node, name string) *partition.Log {
 	t.Helper()

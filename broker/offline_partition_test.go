@@ -116,24 +116,13 @@ func testRoomComesBackSoon(t *testing.T) {
 	})
 }
 
-// fillDisk limits a disk so that only 1 MiB is free.
-func fillDisk(t *testing.T, mem *vfstest.Mem) {
-	t.Helper()
-	mem.SetLimit(1 << 40)
-	free, err := mem.Free("data")
-	if err != nil {
-		t.Fatal(err)
-	}
-	mem.SetLimit(1<<40 - free + 1<<20)
-}
-
 // A node whose disk is filled by other processes reports that before any client writes.
 func TestFullWithoutWrites(t *testing.T) { simulate(t, testFullWithoutWrites) }
 
 func testFullWithoutWrites(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	b := startBroker(t, mem, nil)
-	fillDisk(t, mem)
+	leaveFree(t, mem, 1<<20)
 	testenv.Eventually(t, "the node to report a full disk", func() bool {
 		h := b.Health()
 		return h.Ready && len(h.Unserved) == 1 && strings.HasPrefix(h.Unserved[0], "produce requests are rejected: ") &&
@@ -209,7 +198,7 @@ func testRoomForNewPartitions(t *testing.T) {
 	mem := vfstest.NewMem(1)
 	disk := vfstest.NewFaulty(mem)
 	b := startBroker(t, mem, disk)
-	fillDisk(t, mem)
+	leaveFree(t, mem, 1<<20)
 	testenv.Eventually(t, "a full disk", func() bool { return b.DiskFullReason() != "" })
 	disk.Inject(vfstest.Fault{Op: vfstest.OpMkdir, Match: "t-0", Times: 1000})
 	if r := b.CreateTopics(t.Context(), []TopicSpec{{Name: "t", Partitions: 1, ReplicationFactor: -1}},

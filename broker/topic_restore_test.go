@@ -130,13 +130,6 @@ func testRestoreRepeatsCompaction(t *testing.T) {
 	expectRecords(t, b, "before", "0:alice=secret 1:alice 2:bob=1 3:carol=1 4:dave=1 5:carol=2 6:bob=2 7:bob=3")
 }
 
-// leaveFree limits a disk so that it has this much free space.
-func leaveFree(disk *vfstest.Mem, room int64) {
-	disk.SetLimit(1 << 40)
-	free, _ := disk.Free("data")
-	disk.SetLimit(1<<40 - free + room)
-}
-
 // A restore that does not fit is not begun, and one whose space goes to others gives way. The trash loses nothing.
 func TestRestoreLeavesRoom(t *testing.T) { simulate(t, testRestoreLeavesRoom) }
 
@@ -152,7 +145,7 @@ func testRestoreLeavesRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	leaveFree(disk, b.Space().LowBelow()+6<<20)
+	leaveFree(t, disk, b.Space().LowBelow()+6<<20)
 	plan := beginRestore(t, b, args)
 	if room, _ := CheckRestoreRoom(b.Broker, t.Context(), plan.Needs, false); room.Shortage == "" {
 		t.Errorf("%v fits", plan.Needs)
@@ -168,14 +161,14 @@ func testRestoreLeavesRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	leaveFree(disk, 1<<30)
+	leaveFree(t, disk, 1<<30)
 	if failure := awaitFill(t, b, beginRestore(t, b, args)); failure != "" {
 		t.Fatal(failure)
 	}
 	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree(disk, b.Space().LowBelow()-500_000)
+	leaveFree(t, disk, b.Space().LowBelow()-500_000)
 	testenv.Eventually(t, "space to be freed", func() bool { return !b.Space().IsLow() })
 	if names := trashNames(b); !slices.Equal(names, []string{"precious"}) || len(b.Image().HiddenTopics) != 1 {
 		t.Errorf("the trash has %v of %d hidden topics", names, len(b.Image().HiddenTopics))

@@ -69,7 +69,7 @@ func testReplacementNeedsTheTrash(t *testing.T) {
 	if r := mustPreview(t, b, operation.Replace, "t"); r.KeepMS == 0 {
 		t.Errorf("the settings keep a replaced topic out of the trash: %+v", r)
 	}
-	leaveFree(disk, b.Space().LowBelow()-1<<20)
+	leaveFree(t, disk, b.Space().LowBelow()-1<<20)
 	if _, err := RestoreTopic(b.Broker, t.Context(), args, true); !hasCode(err, kerr.PolicyViolation) {
 		t.Errorf("a restore on a low disk: %v", err)
 	}

@@ -200,14 +200,14 @@ func testTrashGivesWayOnALowDisk(t *testing.T) {
 	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	leaveFree(mem, b.Space().LowBelow()-300_000)
+	leaveFree(t, mem, b.Space().LowBelow()-300_000)
 	testenv.Eventually(t, "space to be freed", func() bool {
 		return !b.Space().IsLow() && b.Stats().Incidents["trash-purged"] > 0
 	})
 	if names := trashNames(b); !slices.Equal(names, []string{"newest"}) || b.Stats().DiskFull {
 		t.Errorf("the trash has %v", names)
 	}
-	leaveFree(mem, b.Space().Reserve()/2)
+	leaveFree(t, mem, b.Space().Reserve()/2)
 	r := b.Trash().RemainsOf(b.Image().Topics["live"], operation.Deletion{})
 	if !strings.Contains(r.Reason, "no room") {
 		t.Errorf("preview on a full disk: %+v", r)
