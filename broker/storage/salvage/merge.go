@@ -309,6 +309,9 @@ func (p *pass) checkGap(gap view) (int, view, error) {
 			source = s.sources[0]
 		}
 		v, err := p.cursors[source].at(p.next, false)
+		if err == nil && v.missing && !onlyEmpty {
+			source, v, err = p.findBatch(source, v)
+		}
 		if err != nil || (v.raw != nil && v.header.IsControl()) {
 			return source, v, err
 		}
@@ -322,6 +325,18 @@ func (p *pass) checkGap(gap view) (int, view, error) {
 		}
 	}
 	return p.source, gap, nil
+}
+
+// findBatch returns a source that has the original batch at the next offset, which shows whether that is a marker. If
+// there is none, it returns its arguments.
+func (p *pass) findBatch(source int, missing view) (int, view, error) {
+	for i := range p.cursors {
+		v, err := p.cursors[i].at(p.next, false)
+		if err != nil || (v.raw != nil && v.header.Count > 0 && !v.isEdited()) {
+			return i, v, err
+		}
+	}
+	return source, missing, nil
 }
 
 // hasRecordsOf reports whether the current source has records of a stretch, although another one has supplied them. It
