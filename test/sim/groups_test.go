@@ -122,10 +122,11 @@ func (s *simulation) runMember(ctx context.Context, g *group, index int, options
 	defer client.CloseAllowingRebalance()
 	if g.output != nil {
 		producer, err := startTransformer(ctx, g.transactionalID(index), options)
-		defer producer.Close()
 		if err != nil {
+			producer.Close()
 			return
 		}
+		defer producer.Close()
 		finish = func(ctx context.Context, records []*kgo.Record) error {
 			return s.transform(ctx, newBatch(g, client, records), producer)
 		}
