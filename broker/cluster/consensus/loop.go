@@ -46,6 +46,7 @@ type loopState struct {
 	deadLeaderTerm     uint64 // the term in which it was the leader
 	leaderlessTicks    int    // ticks since then, from 1; 0 once there is a new leader or raft's own timeouts apply
 	backoff            electionBackoff
+	active             activeMembers
 }
 
 // proposal is a pending command or membership change.
@@ -104,6 +105,7 @@ func (n *Node) runLoop() {
 				return
 			}
 			n.backoff.observeLatePreVote(n.rawNode.BasicStatus(), m)
+			n.active.observe(m)
 			// A response from a member that was just removed is expected, and is not logged.
 			if err := n.rawNode.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 				n.logger.Warn("raft message rejected",
@@ -182,6 +184,7 @@ func (n *Node) tick() {
 	if n.backoff.shouldTick(n.rawNode.BasicStatus()) {
 		n.rawNode.Tick()
 	}
+	n.active.tick()
 	n.campaignInTurn()
 	n.retryReadIndex()
 }

@@ -57,6 +57,25 @@ type Member struct {
 	Active  bool // the member has responded within the last election timeout
 }
 
+// activeMembers maps each member that has responded within the last election timeout to the ticks that are left of it.
+// Raft's Progress.RecentActive cannot serve here: the quorum check clears it for all members, however responsive.
+type activeMembers map[uint64]int
+
+func (a activeMembers) observe(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp || m.GetType() == raftpb.MsgAppResp {
+		a[m.GetFrom()] = electionTicks
+	}
+}
+
+func (a activeMembers) tick() {
+	for member := range a {
+		a[member]--
+		if a[member] == 0 {
+			delete(a, member)
+		}
+	}
+}
+
 // Members returns all members, in no particular order, or nil if this member is not the leader. A learner has caught up
 // when its Match is close to the commit index.
 func (n *Node) Members(ctx context.Context) (members []Member, err error) {
@@ -67,7 +86,7 @@ func (n *Node) Members(ctx context.Context) (members []Member, err error) {
 		n.rawNode.WithProgress(func(id uint64, typ raft.ProgressType, p tracker.Progress) {
 			members = append(members, Member{
 				ID: id, Match: p.Match, Learner: typ == raft.ProgressTypeLearner,
-				Active: p.RecentActive || id == n.opts.MemberID,
+				Active: n.active[id] > 0 || id == n.opts.MemberID,
 			})
 		})
 	})

@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -149,6 +150,30 @@ func TestMembers(t *testing.T) {
 			if all, err := n.Members(t.Context()); id != leader && (len(all) != 0 || err != nil) {
 				t.Errorf("a follower knows the members %+v, %v", all, err)
 			}
+		}
+		g.shutDown()
+	})
+}
+
+// TestMemberStaysActive checks that a member is active for a whole election timeout after its last response. Raft's own
+// flag is cleared at fixed intervals, so a caller with the same period could find it cleared every time.
+func TestMemberStaysActive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		leader := g.leader()
+		quiet := members[0]
+		if quiet == leader {
+			quiet = members[1]
+		}
+		for range 10 { // each round begins at another point of raft's interval
+			time.Sleep(1600 * time.Millisecond)
+			g.call(func() { g.cut[quiet] = true })
+			time.Sleep(500 * time.Millisecond)
+			all, err := g.nodes[leader].Members(t.Context())
+			if err != nil || len(all) != 3 || slices.ContainsFunc(all, func(m Member) bool { return !m.Active }) {
+				t.Errorf("half an election timeout after the last response: %+v, %v", all, err)
+			}
+			g.call(func() { g.cut[quiet] = false })
 		}
 		g.shutDown()
 	})

@@ -20,6 +20,7 @@ import (
 const (
 	maxProposal           = 4 << 20 // maximum size of a command in bytes
 	snapshotAfterSegments = 8       // a log with this many segments at startup triggers a snapshot
+	electionTicks         = 10      // the election timeout
 )
 
 // Node is a running member of the controller quorum.
@@ -156,7 +157,7 @@ func (n *Node) restoreState() error {
 	// the stored commit index, so that the node never acts on older metadata than before the restart.
 	n.loopState = loopState{
 		applied: index, snapshotIndex: index, conf: conf, awaitingApply: map[uint64]*proposal{},
-		startupIndex: hard.GetCommit(), singleMember: n.isOnlyMember(conf),
+		startupIndex: hard.GetCommit(), singleMember: n.isOnlyMember(conf), active: activeMembers{},
 	}
 	n.machine = applyState{
 		applied: index, snapshotIndex: index, conf: conf,
@@ -169,7 +170,7 @@ func (n *Node) restoreState() error {
 	}
 	n.rawNode, err = raft.NewRawNode(&raft.Config{
 		ID:                        n.opts.MemberID,
-		ElectionTick:              10,
+		ElectionTick:              electionTicks,
 		HeartbeatTick:             1,
 		Storage:                   raftStorage{n.storage, n},
 		Applied:                   n.applied,
