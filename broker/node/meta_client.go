@@ -346,7 +346,7 @@ func PauseBeforeRetry(ctx context.Context) error {
 
 // forwardProposal has another member propose a command, and waits until this node has applied it.
 func (m *MetaClient) forwardProposal(ctx context.Context, leader uint64, data []byte) (metadata.Result, error) {
-	response, err := m.Network.Propose(ctx, leader, data)
+	response, err := m.sendToLeader(ctx, leader, data)
 	if err != nil {
 		return metadata.Result{}, fmt.Errorf("forward to the active controller: %w", err)
 	}
@@ -363,6 +363,27 @@ func (m *MetaClient) forwardProposal(ctx context.Context, leader uint64, data []
 		return metadata.Result{}, err
 	}
 	return m.Image().DecodeResult(response.GetOutcome())
+}
+
+// sendToLeader sends a command to a member, and gives up once this node follows another leader. A deposed leader
+// holds a command until it knows its successor, which it never learns while it is cut off from the other voters.
+func (m *MetaClient) sendToLeader(ctx context.Context, leader uint64, data []byte) (*peerpb.ProposeResponse, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for ctx.Err() == nil {
+			changed := m.raft.LeaderChanged() // before the check, so that no change is missed
+			if current := m.raft.Status().Leader; current != leader && current != 0 {
+				return
+			}
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return m.Network.Propose(ctx, leader, data)
 }
 
 // HandleForwardedProposal serves forwardProposal of another node.

@@ -180,8 +180,10 @@ func (g *Directory) probeRound(ctx context.Context, first bool) error {
 	// A member without a leader probes all addresses. It may have been removed, or all nodes may have moved, in which
 	// case the handshake gives the others its new address.
 	self := g.meta.Raft().Status()
-	// A learner never campaigns, so it keeps its last leader. A new leader removes it if it has not registered yet.
-	mayExpire := !g.life.IsRegistered() && slices.Contains(self.ConfState.GetLearners(), self.MemberID)
+	// A learner never campaigns, so it keeps its last leader. A new leader removes it if it has not registered yet,
+	// and the learner may or may not apply that entry.
+	voters := node.AllVoters(self.ConfState) // empty while this member has no metadata
+	mayExpire := !g.life.IsRegistered() && len(voters) > 0 && !slices.Contains(voters, self.MemberID)
 	timeout := ProbeTimeout // the other nodes cannot probe this one until its first round has ended
 	if !first {
 		timeout = g.laterProbeTimeout()
