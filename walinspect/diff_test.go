@@ -90,6 +90,26 @@ func TestDifferencesEndAtEqualBatches(t *testing.T) {
 	}
 }
 
+// TestDifferenceIsCommitted checks that one replica's high watermark is enough, if that replica has the record.
+func TestDifferenceIsCommitted(t *testing.T) {
+	x, y := [][]byte{batchOfValues(t, 1, batch.None, 0, "x")}, [][]byte{batchOfValues(t, 2, batch.None, 0, "y")}
+	for _, c := range []struct {
+		b                      [][]byte
+		watermarkA, watermarkB int64
+		want                   int
+	}{
+		{y, 0, 0, 0}, {y, 1, 0, 1}, {y, 0, 1, 1}, {y, 1, 1, 1}, {nil, 0, 0, 0}, {nil, 1, 0, 1},
+	} {
+		d := &differ{a: cursorOver(x), b: cursorOver(c.b), sum: &DiffSummary{}}
+		d.emit = func(*Difference) error { return nil }
+		d.a.highWatermark, d.b.highWatermark = c.watermarkA, c.watermarkB
+		if err := d.run(); err != nil || d.sum.Differences != 1 || d.sum.Committed != c.want {
+			t.Errorf("high watermarks %d and %d, %d batches in b: %+v, %v", c.watermarkA, c.watermarkB, len(c.b), d.sum,
+				err)
+		}
+	}
+}
+
 // cursorOver returns a cursor over the given batches.
 func cursorOver(batches [][]byte) *diffCursor {
 	s := &diffCursor{replica: &replica{topic: "t"}, next: func() (h batch.Header, raw []byte, more bool) {

@@ -2,6 +2,7 @@ package acl
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -79,6 +80,32 @@ func TestAllows(t *testing.T) {
 			t.Errorf("%s: allowed %v, want %v", name, got, c.want)
 		}
 	}
+}
+
+// TestIndexFindsEveryBinding compares decisions with a search of all bindings.
+func TestIndexFindsEveryBinding(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		names := rapid.StringMatching(`[ab]{1,3}|\*`)
+		all := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Binding {
+			return binding(rapid.SampledFrom([]Permission{Allow, Deny}).Draw(t, "permission"), Read,
+				rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern"), names.Draw(t, "name"), Everyone, "*")
+		}), 1, 6).Draw(t, "bindings")
+		r := Rules{List: NewList(all)}
+		for _, b := range all {
+			for _, name := range []string{b.Name, b.Name + "a"} {
+				found := map[Permission]bool{}
+				for _, b := range all {
+					if (b.Pattern == Literal && (b.Name == name || b.Name == Wildcard)) ||
+						(b.Pattern == Prefixed && strings.HasPrefix(name, b.Name)) {
+						found[b.Permission] = true
+					}
+				}
+				if got := r.Allows(Requester{"User:a", "h"}, Read, Topic, name); got != (found[Allow] && !found[Deny]) {
+					t.Fatalf("%v: %s is allowed: %v", all, name, got)
+				}
+			}
+		}
+	})
 }
 
 // TestHosts checks that different spellings of an IP address match.
