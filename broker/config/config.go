@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -117,8 +118,9 @@ func (c *Config) set(key string, s setting) error {
 			return &Error{Key: key, Value: s.text, Where: s.where, Message: err.Error()}
 		}
 		s.text = expanded
-	} else if s.text != "" && !strings.HasPrefix(s.where, variablePlace) {
-		s.where = strings.ReplaceAll(s.where, s.text, redacted)
+	}
+	if shown := k.displayValue(s.text); shown != s.text && !strings.HasPrefix(s.where, variablePlace) {
+		s.where = strings.ReplaceAll(s.where, s.text, shown)
 	}
 	err := k.validate(s.text)
 	if k.dynamicOnly && s.text != "" {
@@ -146,12 +148,15 @@ func (c *Config) set(key string, s setting) error {
 // redacted replaces a password in output.
 const redacted = "***"
 
-// displayValue returns value, or redacted if it is a password.
+// urlPassword matches the password in a URL. Its group is the text that precedes the password.
+var urlPassword = regexp.MustCompile(`([a-z0-9]://[^/:@\s]*:)[^@\s,]+@`)
+
+// displayValue returns value, or redacted if it is a password. It also redacts the password in a URL.
 func (k *Key) displayValue(value string) string {
 	if k.Type == Password && value != "" {
 		return redacted
 	}
-	return value
+	return urlPassword.ReplaceAllString(value, "${1}"+redacted+"@")
 }
 
 // canonicalKey resolves aliases, and converts a per-listener key to lower case.
@@ -181,6 +186,9 @@ func (c *Config) LoadProperties(name string, data []byte) error {
 	props, err := parseProperties(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
+	}
+	if err := checkPEM(name, props); err != nil {
+		return err
 	}
 	// The file is the output of 'chronik config show'. Skip its header and the keys that are unset.
 	if len(props) > 0 && props[0].key == "key" && strings.TrimSpace(props[0].value) == "value" {

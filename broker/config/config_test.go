@@ -39,6 +39,7 @@ func TestRefusals(t *testing.T) {
 	for pair, want := range map[string]string{
 		"num.partition=3":                      "did you mean num.partitions?",
 		"log.retention.msec=1":                 "did you mean log.retention.ms?",
+		"ssl.keystore.pasword=1":               "did you mean ssl.keystore.password?",
 		"zzzzzzzzzzzzzzzzzz=1":                 "docs/configuration.md",
 		"process.roles=broker":                 "does not use",
 		"num.partitions=0":                     "at least 1",

@@ -69,6 +69,24 @@ func ParseProperties(data []byte) (map[string]string, error) {
 	return values, err
 }
 
+// checkPEM rejects a PEM text that was pasted without continuations. Its lines would otherwise be reported one by one as
+// unknown keys, which would print a private key.
+func checkPEM(name string, all []property) error {
+	const begin, end = "-----BEGIN", "-----END"
+	firstLine := 0
+	for _, p := range all {
+		text := p.key + p.value
+		if strings.Contains(text, begin) || firstLine == 0 {
+			firstLine = p.line
+		}
+		if strings.Contains(p.key, begin) || (strings.Contains(text, end) && !strings.Contains(text, begin)) {
+			return fmt.Errorf(`%s:%d: a PEM text continues on a line of its own; end each of its lines but the last `+
+				`with \n\, or put the text in a file and set its location`, name, firstLine)
+		}
+	}
+	return nil
+}
+
 // decodeLatin1 converts ISO-8859-1 to UTF-8. It rejects bytes that are unassigned there, because they come from some
 // unknown code page. It also rejects text that has multi-byte UTF-8 sequences, because that is damaged UTF-8.
 func decodeLatin1(data []byte) ([]byte, error) {

@@ -262,7 +262,8 @@ func unknownKeyMessage(name string, keys map[string]*Key) string {
 	if why, ok := unusedKeyReasons[name]; ok {
 		return "is a key of Apache Kafka that chronik does not use (" + why + "); remove it"
 	}
-	if isKafkaOnlyKey(name) {
+	// Whole prefixes belong to Apache Kafka, so a misspelling of one of the own keys looks like one of its keys.
+	if isKafkaOnlyKey(name) && (slices.Contains(kafkaOnlyKeys, name) || nearestBrokerKey(name, 2) == "") {
 		return "is a key of Apache Kafka that chronik does not use; remove it"
 	}
 	best := humanize.Nearest(name, slices.Collect(maps.Keys(keys)), len(name)/2+2)

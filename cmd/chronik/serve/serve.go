@@ -50,7 +50,8 @@ Settings come from these sources, in order of precedence:
 In a value, {hostname} stands for the host name up to its first dot, {ordinal} for the number at its
 end, and {ordinal+N} for that number plus N, so that all nodes can share one configuration.
 
-A misspelled key is an error, and the message suggests the closest valid key.`,
+A misspelled key is an error, and the message suggests the closest valid key. In a file, an unknown
+key that may belong to Apache Kafka or a plug-in, such as one that begins with ssl., is ignored with a warning.`,
 		Example: `  chronik serve
   chronik serve --data-dir /tmp/chronik --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0
   chronik serve --set num.partitions=6 --set log.retention.hours=24

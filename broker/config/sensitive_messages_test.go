@@ -1,0 +1,39 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestBrokenPEMIsNotPrinted(t *testing.T) {
+	const begin, end = "-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----"
+	for name, text := range map[string]string{
+		"no continuation":      begin + "\nSECRET1\nSECRET2==\n" + end,
+		"one is missing":       begin + "\\\nSECRET1\nSECRET2==\\\n" + end,
+		"begins in a new line": "\n" + begin + "\nSECRET1\n" + end,
+	} {
+		err := New().LoadProperties("f", []byte("node.id=1\nssl.keystore.key="+text+"\n"))
+		if err == nil || strings.Contains(err.Error(), "SECRET") || !strings.Contains(err.Error(), "PEM") ||
+			strings.HasPrefix(err.Error(), "f:1") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	// The advice of the error leads to the original text.
+	c := New()
+	err := c.LoadProperties("f", []byte("ssl.keystore.key="+begin+"\\n\\\nSECRET\\n\\\n"+end+"\n"))
+	if got := c.text("ssl.keystore.key"); err != nil || got != begin+"\nSECRET\n"+end {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func TestPasswordInURLIsNotPrinted(t *testing.T) {
+	const key, url = "sasl.oauthbearer.jwks.endpoint.url", "https://user:SECRET@localhost:8443/keys"
+	c := New()
+	if err := c.Set(key, url, Flag, "--set "+key+"="+url); err != nil {
+		t.Fatal(err)
+	}
+	value, _, where, _ := c.Origin(key)
+	if value != "https://user:***@localhost:8443/keys" || strings.Contains(where, "SECRET") || c.text(key) != url {
+		t.Errorf("%s is displayed as %s, from %s", c.text(key), value, where)
+	}
+}
