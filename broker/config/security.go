@@ -298,3 +298,21 @@ func jwksURL(k *Key) {
 		return nil
 	}
 }
+
+// SecretFiles returns the files with keys or passwords that the node is configured to read, sorted. It omits the admin
+// token, which is checked whenever it is reloaded.
+func (c *Config) SecretFiles() []string {
+	_, peerKey, _ := c.PeerTLS()
+	files := []string{peerKey, c.BootstrapUsersFile(), c.ArchiveKeyFile(), c.MirrorClientFile()}
+	stores := []*TLS{c.AdminTLS()}
+	for _, e := range c.Listeners() {
+		stores = append(stores, c.Security(e.Name).TLS)
+	}
+	for _, t := range stores {
+		if t != nil && t.Key.Password+t.KeyPassword == "" { // otherwise the key is encrypted
+			files = append(files, t.Key.Location)
+		}
+	}
+	slices.Sort(files)
+	return slices.DeleteFunc(slices.Compact(files), func(file string) bool { return file == "" })
+}

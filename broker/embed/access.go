@@ -6,6 +6,8 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 // warnAccess warns when the cluster's users and ACLs do not match this node's settings, so that legitimate users are
@@ -38,5 +40,19 @@ func warnAccess(cfg *config.Config, image *metadata.Image, warn func(what string
 	if !superUserExists && !hasOtherAuth && len(superUsers) > 0 && len(image.Credentials) > 0 {
 		warn("no super user can authenticate: none of super.users exists in the cluster", "super.users",
 			strings.Join(superUsers, ";"), "next", next)
+	}
+}
+
+// warnExposedSecrets warns about keys and passwords that every user of the machine can read.
+func warnExposedSecrets(cfg *config.Config, image *metadata.Image, warn func(what string, args ...any)) {
+	for _, file := range cfg.SecretFiles() {
+		if vfs.IsWorldReadable(file) {
+			warn("a file with a key or a password is world-readable", "file", file, "next",
+				advice.Program("chmod o-rwx", file).String())
+		}
+	}
+	if dir := cfg.DataDir(); len(image.Credentials) > 0 && vfs.IsWorldSearchable(dir) {
+		warn("the data directory holds SCRAM keys and is world-readable", "directory", dir, "next",
+			advice.Program("chmod o-rwx", dir).String())
 	}
 }

@@ -293,6 +293,7 @@ func (s *server) listenKafka(ctx context.Context) ([]string, error) {
 		return closeAll(err)
 	}
 	warnAccess(s.cfg, s.broker.Image(), s.log.Warn)
+	warnExposedSecrets(s.cfg, s.broker.Image(), s.log.Warn)
 	s.kafka = server
 	for i, l := range sockets {
 		s.goServe(func() error { return s.kafka.ServeNamed(bound[i].Name, l) })

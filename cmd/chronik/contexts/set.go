@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strconv"
 	"strings"
 
@@ -17,6 +16,7 @@ import (
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
@@ -191,8 +191,7 @@ func (s Settings) fileWarnings() (warnings []string) {
 		}
 	}
 	for _, path := range secretFiles {
-		// Windows has no permission bits.
-		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o004 != 0 && runtime.GOOS != "windows" {
+		if vfs.IsWorldReadable(path) {
 			warnings = append(warnings, fmt.Sprintf("%s holds a secret and is world-readable; run: %s", path,
 				advice.Program("chmod 600", path)))
 		}

@@ -370,7 +370,7 @@ func (c *plannedCluster) write(dryRun bool) (err error) {
 		}
 	}()
 	for _, file := range c.files {
-		if err := os.MkdirAll(filepath.Dir(file.path), 0o755); err != nil {
+		if err := c.makeDirectory(filepath.Dir(file.path)); err != nil {
 			return err
 		}
 		f, err := os.OpenFile(file.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, file.mode)
@@ -384,6 +384,17 @@ func (c *plannedCluster) write(dryRun bool) (err error) {
 		}
 	}
 	return nil
+}
+
+// makeDirectory creates a directory unless it exists. That of a secured node is private, because its data directory
+// will hold the SCRAM keys.
+func (c *plannedCluster) makeDirectory(dir string) error {
+	isNode := slices.ContainsFunc(c.Nodes, func(n plannedNode) bool { return filepath.Dir(n.Config) == dir })
+	token := filepath.Join(dir, adminTokenFile)
+	if !isNode || !slices.ContainsFunc(c.files, func(f plannedFile) bool { return f.path == token }) {
+		return os.MkdirAll(dir, 0o755)
+	}
+	return cmp.Or(os.MkdirAll(filepath.Dir(dir), 0o755), os.MkdirAll(dir, 0o700))
 }
 
 // writePreview lists the files that write would create.
