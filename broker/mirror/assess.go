@@ -448,8 +448,9 @@ func estimateProgress(image *metadata.Image, reports []report) *operation.CopyPr
 		return nil
 	}
 	progress.TotalBytes += int64(float64(unmeasured) * float64(progress.Bytes) / float64(cmp.Or(copiedOffsets, 1)))
-	if progress.BytesPerSecond > 0 {
-		progress.SecondsLeft = (progress.TotalBytes - progress.Bytes) / progress.BytesPerSecond
+	// A whole batch is fetched at once, so the measured rate can exceed a low limit for a while.
+	if rate := min(progress.BytesPerSecond, cmp.Or(image.Link.Rate, progress.BytesPerSecond)); rate > 0 {
+		progress.SecondsLeft = (progress.TotalBytes - progress.Bytes) / rate
 	}
 	return progress
 }

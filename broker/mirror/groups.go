@@ -318,8 +318,8 @@ func (c *offsetCopier) commitPending(wanted map[string]want) {
 		isPassed := false
 		if isPassed, leftOut = c.barrier.check(s.ends, positions, time.Now()); !isPassed {
 			c.offsets.mu.Lock()
-			c.offsets.obstacle = "they wait until " + humanize.FirstFew(
-				c.partitionNames(slices.Collect(maps.Keys(c.barrier.holders))), 3) + " have been copied as far"
+			c.offsets.obstacle = "they wait for the records of " + humanize.FirstFew(
+				c.partitionNames(slices.Collect(maps.Keys(c.barrier.holders))), 3)
 			c.offsets.mu.Unlock()
 			if slices.Contains(slices.Collect(maps.Values(s.ends)), -1) || time.Since(s.began) > barrierLimit {
 				c.pending = nil // only a new snapshot can pass

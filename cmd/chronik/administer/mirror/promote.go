@@ -159,7 +159,7 @@ func (r *report) addLoss(p operation.Promoted, verb string) {
 	for _, l := range p.Lag {
 		age := "it is unknown when it last had all records"
 		if l.AgeMS >= 0 {
-			age = "it had all records " + kafkatext.MirrorAge(l.AgeMS) + " ago"
+			age = "it has what the source had " + kafkatext.MirrorAge(l.AgeMS) + " ago"
 		}
 		switch {
 		case l.End < 0 || l.SourceEnd < 0:
@@ -187,4 +187,6 @@ func (r *report) addLoss(p operation.Promoted, verb string) {
 		r.addf("partitions without known lag had all records at most %s ago", kafkatext.MirrorAge(oldest))
 	}
 	r.addf("it is unknown what the source has accepted since the last contact")
+	r.addf("groups resume from the offsets that were copied last, and may repeat records; " +
+		"auto.offset.reset applies to a group whose offsets were never copied")
 }
