@@ -69,8 +69,8 @@ func ParseProperties(data []byte) (map[string]string, error) {
 	return values, err
 }
 
-// checkPEM rejects a PEM text that was pasted without continuations. Its lines would otherwise be reported one by one as
-// unknown keys, which would print a private key.
+// checkPEM rejects a PEM text that was pasted without continuations. Its lines would otherwise be reported one by one
+// as unknown keys, which would print a private key.
 func checkPEM(name string, all []property) error {
 	const begin, end = "-----BEGIN", "-----END"
 	firstLine := 0

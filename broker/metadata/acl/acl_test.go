@@ -87,8 +87,9 @@ func TestIndexFindsEveryBinding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := rapid.StringMatching(`[ab]{1,3}|\*`)
 		all := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Binding {
-			return binding(rapid.SampledFrom([]Permission{Allow, Deny}).Draw(t, "permission"), Read,
-				rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern"), names.Draw(t, "name"), Everyone, "*")
+			permission := rapid.SampledFrom([]Permission{Allow, Deny}).Draw(t, "permission")
+			pattern := rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern")
+			return binding(permission, Read, pattern, names.Draw(t, "name"), Everyone, "*")
 		}), 1, 6).Draw(t, "bindings")
 		r := Rules{List: NewList(all)}
 		for _, b := range all {
