@@ -45,6 +45,13 @@ func TestAllows(t *testing.T) {
 		"a prefix allows": {
 			[]Binding{binding(Allow, Read, Prefixed, "te", a, "*")}, Read, "test", true,
 		},
+		"a long prefix counts beside shorter ones": {
+			[]Binding{
+				binding(Allow, Read, Prefixed, "a", a, "*"), binding(Allow, Read, Prefixed, "test", a, "*"),
+				binding(Allow, Read, Prefixed, "z", a, "*"),
+			},
+			Read, "test", true,
+		},
 		"a prefix is no suffix": {
 			[]Binding{binding(Allow, Read, Prefixed, "st", a, "*")}, Read, "test", false,
 		},
@@ -85,12 +92,12 @@ func TestAllows(t *testing.T) {
 // TestIndexFindsEveryBinding compares decisions with a search of all bindings.
 func TestIndexFindsEveryBinding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		names := rapid.StringMatching(`[ab]{1,3}|\*`)
+		names := rapid.StringMatching(`(a|b)(a|b)?(a|b)?|\*`)
 		all := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Binding {
 			permission := rapid.SampledFrom([]Permission{Allow, Deny}).Draw(t, "permission")
 			pattern := rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern")
 			return binding(permission, Read, pattern, names.Draw(t, "name"), Everyone, "*")
-		}), 1, 6).Draw(t, "bindings")
+		}), 3, 8).Draw(t, "bindings")
 		r := Rules{List: NewList(all)}
 		for _, b := range all {
 			for _, name := range []string{b.Name, b.Name + "a"} {
