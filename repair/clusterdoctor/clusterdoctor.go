@@ -150,7 +150,11 @@ const applyNote = "A command that changes a directory first prints its plan and 
 	"last line says, before you go on."
 
 func (d *Diagnosis) adviseRepairs(repairs []*Node) {
-	d.addLostRecords(d.findIncomplete())
+	if d.quorum == nil {
+		d.MayLose = append(d.MayLose, "unknown: the directories cannot be compared until one of them is repaired")
+	} else {
+		d.addLostRecords(d.findIncomplete())
+	}
 	d.Diagnosis = fmt.Sprintf("The other nodes cannot repair the damage on %s, so that comes first.",
 		humanize.Count(len(repairs), "node"))
 	for _, n := range repairs {
