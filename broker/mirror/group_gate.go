@@ -63,8 +63,7 @@ func (m *Mirror) AwaitsOffsets(name string, missing iter.Seq[ident.TopicPartitio
 	image := m.Meta.Image()
 	if image.Link != nil && missing != nil {
 		for id := range missing {
-			if image.AwaitsCopy(id.TopicID) && image.Link.SelectsTopic(image.Link.Departed[id.TopicID].Name) &&
-				!m.view().lacks(id) {
+			if m.expectsNewCopy(image, id) {
 				return true
 			}
 		}
@@ -101,6 +100,12 @@ func (m *Mirror) AwaitsOffsets(name string, missing iter.Seq[ident.TopicPartitio
 		m.gate.turnAway(name, coordinator.ToRead)
 	}
 	return isOnItsWay
+}
+
+// expectsNewCopy reports whether a partition was deleted here, while the link selects it and the source still has it.
+func (m *Mirror) expectsNewCopy(image *metadata.Image, id ident.TopicPartition) bool {
+	return image.AwaitsCopy(id.TopicID) && image.Link.SelectsTopic(image.Link.Departed[id.TopicID].Name) &&
+		!m.view().lacks(id)
 }
 
 // turnAway records that a client must retry.

@@ -181,10 +181,16 @@ func (c *offsetCopier) mayMoveWithoutSource(image *metadata.Image, name string) 
 	theirs := known.groups[name]
 	partitions := slices.AppendSeq(theirs.partitions(), maps.Keys(ours.Held))
 	if len(partitions) == 0 && (known.isAwaited(image.Link) || (theirs != nil && theirs.hasMembers)) {
-		return !slices.ContainsFunc(image.LinkedTopics(), waitsForSource) // it may read any topic
+		// It may read any topic. The first partition stands for its topic.
+		for _, t := range image.LinkedTopics() {
+			partitions = append(partitions, ident.TopicPartition{TopicID: t.ID})
+		}
+		for id := range image.Link.Departed {
+			partitions = append(partitions, ident.TopicPartition{TopicID: id})
+		}
 	}
 	return !slices.ContainsFunc(partitions, func(id ident.TopicPartition) bool {
-		return waitsForSource(image.TopicsByID[id.TopicID])
+		return waitsForSource(image.TopicsByID[id.TopicID]) || (!image.Link.Complete && c.expectsNewCopy(image, id))
 	})
 }
 
