@@ -18,12 +18,7 @@ import (
 func TestRemovedBeforeRegistration(t *testing.T) { simulate(t, testRemovedBeforeRegistration) }
 
 func testRemovedBeforeRegistration(t *testing.T) {
-	m := newCluster(t, 1, 2, 3)
-	m.AwaitVoters(3)
-	joining := m.Add(4)
-	if err := joining.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	m, joining := beginJoin(t)
 	time.Sleep(time.Second) // lets the first probes verify every member
 	member := joining.Identity().MemberID
 	removal := &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{
@@ -48,12 +43,7 @@ func testRemovedBeforeRegistration(t *testing.T) {
 func TestForwardFollowsNewController(t *testing.T) { simulate(t, testForwardFollowsNewController) }
 
 func testForwardFollowsNewController(t *testing.T) {
-	m := newCluster(t, 1, 2, 3)
-	m.AwaitVoters(3)
-	joining := m.Add(4)
-	if err := joining.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	m, joining := beginJoin(t)
 	deposed := m.Nodes[m.Nodes[1].Controller()]
 	for _, n := range m.Without(4).Without(deposed.NodeID()).Running() {
 		brokertest.Cut(deposed, n)
@@ -63,4 +53,16 @@ func testForwardFollowsNewController(t *testing.T) {
 	if err := joining.Register(ctx); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// beginJoin returns a cluster of three voters, and a fourth node that has the metadata and has not registered.
+func beginJoin(t *testing.T) (*testCluster, *brokertest.Node) {
+	t.Helper()
+	m := newCluster(t, 1, 2, 3)
+	m.AwaitVoters(3)
+	joining := m.Add(4)
+	if err := joining.Open(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return m, joining
 }

@@ -29,10 +29,7 @@ func TestAwayForLong(t *testing.T) {
 		}, 1000, true
 		g.bootstrap()
 		leader := g.leader()
-		follower := members[0]
-		if follower == leader {
-			follower = members[1]
-		}
+		follower := memberOtherThan(leader)
 		number := byte(0)
 		load := func(commands int) *sync.WaitGroup {
 			clients, to := &sync.WaitGroup{}, g.nodes[leader]

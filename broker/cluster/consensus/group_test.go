@@ -407,3 +407,11 @@ func TestTermsNeverGoBack(t *testing.T) {
 func formatStatus(s Status) string {
 	return fmt.Sprintf("term %d, vote %x, commit %d, log to %d", s.Term, s.Vote, s.Commit, s.LastIndex)
 }
+
+// memberOtherThan returns the first member that is not the given one.
+func memberOtherThan(id uint64) uint64 {
+	if members[0] == id {
+		return members[1]
+	}
+	return members[0]
+}

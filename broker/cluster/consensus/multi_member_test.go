@@ -127,10 +127,7 @@ func TestMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		leader := g.leader()
-		gone := members[0]
-		if gone == leader {
-			gone = members[1]
-		}
+		gone := memberOtherThan(leader)
 		g.stop(gone)
 		time.Sleep(10 * time.Second)
 		mustPropose(t, g.nodes[leader],
@@ -161,10 +158,7 @@ func TestMemberStaysActive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		leader := g.leader()
-		quiet := members[0]
-		if quiet == leader {
-			quiet = members[1]
-		}
+		quiet := memberOtherThan(leader)
 		for range 10 { // each round begins at another point of raft's interval
 			time.Sleep(1600 * time.Millisecond)
 			g.call(func() { g.cut[quiet] = true })

@@ -73,10 +73,7 @@ func TestForgot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		leader := g.leader()
-		follower := members[0]
-		if follower == leader {
-			follower = members[1]
-		}
+		follower := memberOtherThan(leader)
 		older := g.disks[follower].CrashMode(rand.New(rand.NewPCG(1, 2)), vfstest.None)
 		p := metadata.NewProposer([16]byte{1})
 		for range 5 {
