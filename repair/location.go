@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/logdir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -33,13 +34,9 @@ func (l Location) fileSystem() vfs.FS { return cmp.Or(l.FS, vfs.OS) }
 
 // isKafka reports whether the directory is Apache Kafka's.
 func (l Location) isKafka() bool {
-	exists := func(name string) bool {
-		found, _ := vfs.Exists(l.fileSystem(), filepath.Join(l.Dir, name))
-		return found
-	}
-	return !slices.ContainsFunc([]string{datadir.WALDir, datadir.RaftDir, datadir.TopicsDir}, exists) &&
-		(l.Kafka || kafkadir.IsLogDir(l.fileSystem(), l.Dir) || kafkadir.HoldsPartitions(l.fileSystem(), l.Dir) ||
-			exists(kafkadir.BootstrapFile) || exists(datadir.UnfinishedDir))
+	v := volume.Classify(l.fileSystem(), l.Dir)
+	return !v.HasNode() &&
+		(l.Kafka || v.Kind == volume.Kafka || kafkadir.HasEntry(l.fileSystem(), l.Dir, datadir.UnfinishedDir))
 }
 
 // repairsDir returns the directory that has one subdirectory for each repair.

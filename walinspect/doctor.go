@@ -36,6 +36,8 @@ type Diagnosis struct {
 	// ReplacesWAL means that the node starts with an empty WAL, and relies on the other replicas for its records.
 	ReplacesWAL bool `json:"replaces_wal,omitempty"`
 	Doubts
+	// Notes has facts about the volume, such as its takeover from Apache Kafka.
+	Notes []string `json:"notes,omitempty"`
 	// Kafka is set if the target is a node of Apache Kafka.
 	Kafka *KafkaStartup `json:"kafka,omitempty"`
 	// KafkaLog is set if the server log of Apache Kafka was read.

@@ -32,6 +32,7 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -203,12 +204,12 @@ func (t *Target) checkUnlocked() error {
 func (t *Target) detectDir(format Format) error {
 	path := filepath.Clean(t.Path)
 	switch {
-	case format != Kafka && t.isDataDir(path):
+	case format != Kafka && volume.IsDataDir(t.fs, path):
 		t.Kind, t.Root = DataDir, path
 	case t.containsKind(path, segment.Log) || (kafkadir.IsLogDir(t.fs, filepath.Dir(path)) && isPartition(path)):
 		t.Kind = PartitionDir
 		t.locatePartition(format, path)
-	case format != Kafka && t.isDataDir(filepath.Dir(path)):
+	case format != Kafka && volume.IsDataDir(t.fs, filepath.Dir(path)):
 		kind, known := map[string]Kind{
 			datadir.WALDir: WALDir, datadir.RaftDir: RaftDir, datadir.TopicsDir: TopicsDir,
 		}[filepath.Base(path)]
@@ -228,6 +229,10 @@ func (t *Target) detectDir(format Format) error {
 		})):
 		t.Kind, t.Root, t.Kafka = KafkaDir, path, true
 	default:
+		if members := volume.Classify(t.disk, path).Members; len(members) > 0 {
+			return fmt.Errorf("%s: %w; specify a directory below it, such as %s", t.Path, ErrUnknownPath,
+				members[0].Path)
+		}
 		return fmt.Errorf("%s: %w; specify the directory that contains identity.0 and wal/, or Kafka's meta.properties",
 			t.Path, ErrUnknownPath)
 	}
@@ -241,7 +246,7 @@ func (t *Target) detectDir(format Format) error {
 func (t *Target) locatePartition(format Format, dir string) {
 	parent := filepath.Dir(dir)
 	switch {
-	case format != Kafka && filepath.Base(parent) == datadir.TopicsDir && t.isDataDir(filepath.Dir(parent)):
+	case format != Kafka && filepath.Base(parent) == datadir.TopicsDir && volume.IsDataDir(t.fs, filepath.Dir(parent)):
 		t.Root = filepath.Dir(parent)
 	case kafkadir.IsLogDir(t.fs, parent):
 		t.Root, t.Kafka = parent, true
@@ -270,7 +275,7 @@ func (t *Target) detectFile(format Format) error {
 	}
 	if strings.HasSuffix(name, walSuffix) && t.isWALDir(dir) {
 		t.Kind = WALFile
-		if t.isDataDir(filepath.Dir(dir)) {
+		if volume.IsDataDir(t.fs, filepath.Dir(dir)) {
 			t.Root = filepath.Dir(dir)
 		}
 		return nil
@@ -308,24 +313,6 @@ const walSuffix = ".wal"
 func (t *Target) exists(dir, name string) bool {
 	found, err := vfs.Exists(t.fs, filepath.Join(dir, name))
 	return err == nil && found
-}
-
-// isDataDir reports whether dir is a data directory: it has an identity file, or it has wal/ together with topics/ or
-// raft/.
-func (t *Target) isDataDir(dir string) bool {
-	for _, name := range statefile.Names(datadir.IdentityBase) {
-		if t.exists(dir, name) {
-			return true
-		}
-	}
-	if t.exists(dir, datadir.WALDir) && (t.exists(dir, datadir.TopicsDir) || t.exists(dir, datadir.RaftDir)) {
-		return true
-	}
-	// If only the partitions are left, their checksum files show that they are chronik's.
-	topics := filepath.Join(dir, datadir.TopicsDir)
-	return t.anyEntry(topics, func(info fs.FileInfo) bool {
-		return info.IsDir() && t.exists(filepath.Join(topics, info.Name()), segment.SumsFileName)
-	})
 }
 
 func (t *Target) isWALDir(dir string) bool {

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/replay"
@@ -59,7 +60,12 @@ type replica struct {
 
 // FindDirs returns the log directories that a path stands for: itself, or those below the top of a volume.
 func FindDirs(fsys vfs.FS, path string) []string {
-	found := kafkadir.FindLogDirs(fsys, path)
+	var found []string
+	for _, v := range volume.Classify(fsys, path).All() {
+		if v.Kind == volume.Kafka {
+			found = append(found, v.Path)
+		}
+	}
 	// Partition directories alone may be chronik's own.
 	if !slices.ContainsFunc(found, func(dir string) bool { return kafkadir.IsLogDir(fsys, dir) }) {
 		return nil

@@ -6,7 +6,6 @@
 package takeover
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,64 +15,13 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/kafkaimport"
 	"chronik.dev/chronik/repair/replay"
 )
-
-// Names in the log directory, beside kafkadir.TakenOverDir.
-const (
-	recordFile = "chronik.takeover.json"
-	// scratchDir is a data directory that is being filled or deleted. No node has served from it, or its loss was
-	// accepted, so it may be deleted at any time.
-	scratchDir = kafkadir.TakenOverDir + vfs.TempSuffix
-)
-
-const maxRecordBytes = 64 << 20
-
-// record is the content of recordFile.
-type record struct {
-	TimeMS     int64      `json:"time_ms"`
-	Logs       []takenLog `json:"logs"`
-	IsReleased bool       `json:"released,omitempty"` // the deletion of Kafka's files has begun
-}
-
-// takenLog says where a partition ended when it was taken over.
-type takenLog struct {
-	Topic     string `json:"topic"`
-	TopicID   string `json:"topic_id"`
-	Partition int32  `json:"partition"`
-	End       int64  `json:"end"`
-}
-
-func readRecord(fsys vfs.FS, dir string) (*record, error) {
-	path := filepath.Join(dir, recordFile)
-	data, err := vfs.ReadFile(fsys, path, maxRecordBytes)
-	if err != nil {
-		return nil, err
-	}
-	r := &record{}
-	if err := json.Unmarshal(data, r); err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
-	}
-	return r, nil
-}
-
-func (r *record) write(fsys vfs.FS, dir string) error {
-	data, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return vfs.WriteFile(fsys, filepath.Join(dir, recordFile), append(data, '\n'))
-}
-
-// IsDue reports whether dir holds the data of Apache Kafka, and has not been taken over.
-func IsDue(fsys vfs.FS, dir string) bool {
-	found := kafkaimport.FindDirs(fsys, dir)
-	return len(found) == 1 && found[0] == filepath.Clean(dir)
-}
 
 // Options configure Run.
 type Options struct {
@@ -101,14 +49,22 @@ func run(o Options) (*kafkaimport.Report, error) {
 		return nil, err
 	}
 	defer lock.Close()
-	if earlier, err := readRecord(o.FS, o.Dir); err == nil && earlier.IsReleased {
-		return nil, exit.Refusedf("Apache Kafka's files were released and may be incomplete, and %s is missing; "+
-			"restore that directory", kafkadir.TakenOverDir)
+	v := volume.Classify(o.FS, o.Dir)
+	switch {
+	case v.HasLostData() || v.IsReleased():
+		return nil, DescribeLostData(v).Err()
+	case !v.CanBeTakenOver():
+		return nil, exit.Refusedf("%s is not a log directory that belongs only to Apache Kafka", o.Dir)
 	}
-	scratch := filepath.Join(o.Dir, scratchDir)
-	if err := vfs.RemoveAll(o.FS, scratch); err != nil {
+	if err := removeRemains(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
+	// The partitions are outlined before they are copied, so that a record which arrives in between counts as new.
+	sources, _, err := v.ReadSources() // the import reports the partitions that cannot be read
+	if err != nil {
+		return nil, err
+	}
+	scratch := filepath.Join(o.Dir, volume.ScratchDir)
 	dirs := []string{o.Dir}
 	if o.MetadataDir != "" && filepath.Clean(o.MetadataDir) != filepath.Clean(o.Dir) &&
 		kafkadir.IsLogDir(o.FS, o.MetadataDir) {
@@ -121,17 +77,20 @@ func run(o Options) (*kafkaimport.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &record{TimeMS: time.Now().UnixMilli()}
+	r := &volume.Record{TimeMS: time.Now().UnixMilli(), Sources: sources}
 	for _, p := range report.Partitions {
-		r.Logs = append(r.Logs, takenLog{p.Topic, readTopicID(o.FS, scratch, p.Topic, p.Partition), p.Partition, p.End})
+		r.Logs = append(r.Logs, volume.TakenLog{
+			Topic: p.Topic, TopicID: readTopicID(o.FS, scratch, p.Topic, p.Partition), Partition: p.Partition,
+			End: p.End,
+		})
 	}
 	report.Out = filepath.Join(o.Dir, kafkadir.TakenOverDir)
-	err = r.write(o.FS, o.Dir)
+	err = v.WriteRecord(r)
 	if err == nil {
 		err = o.FS.Rename(scratch, report.Out)
 	}
 	if err != nil {
-		return nil, errors.Join(err, vfs.RemoveAll(o.FS, scratch))
+		return nil, errors.Join(err, removeRemains(o.FS, o.Dir))
 	}
 	return report, o.FS.SyncDir(o.Dir)
 }

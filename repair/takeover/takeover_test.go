@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/repair/kafkaimport"
@@ -62,11 +63,14 @@ func checkKafkaFiles(t *testing.T, original, disk *vfstest.Mem) {
 // checkRecords starts as a node does, and then reads its data directory.
 func checkRecords(t *testing.T, disk *vfstest.Mem) {
 	t.Helper()
-	if IsDue(disk, dir) {
+	if volume.Classify(disk, dir).CanBeTakenOver() {
 		must(t, takeOver(disk))
 	}
-	data := kafkadir.ResolveTakenOver(disk, dir)
-	preview, err := replay.PreviewDir(replay.DirOptions{FS: disk, Dir: data, Out: "/out"})
+	v := volume.Classify(disk, dir)
+	if conflict := FindConflict(disk, v, v.Compare()); conflict != nil {
+		t.Fatal(conflict.Err())
+	}
+	preview, err := replay.PreviewDir(replay.DirOptions{FS: disk, Dir: v.Data, Out: "/out"})
 	must(t, err)
 	for _, p := range preview.Partitions {
 		if p.Topic == "jobs" && p.From == 0 && p.To == 6 {
@@ -77,7 +81,7 @@ func checkRecords(t *testing.T, disk *vfstest.Mem) {
 }
 
 func undo(disk vfs.FS) error {
-	u, err := PlanUndo(disk, dir)
+	u, err := PlanUndo(disk, dir, nil)
 	if err != nil {
 		return err
 	}
@@ -97,11 +101,11 @@ func TestPowerFailureDuringUndo(t *testing.T) {
 	must(t, takeOver(disk))
 	for _, crashed := range crashesOf(t, disk, func() error { return undo(disk) }) {
 		checkRecords(t, crashed.Kill())
-		if kafkadir.HasEntry(crashed, dir, kafkadir.TakenOverDir, scratchDir, recordFile) {
+		if volume.Classify(crashed, dir).HasTakeoverFiles() {
 			must(t, undo(crashed))
 		}
 		checkKafkaFiles(t, original, crashed)
-		if kafkadir.HasEntry(crashed, dir, kafkadir.TakenOverDir, scratchDir, recordFile) {
+		if volume.Classify(crashed, dir).HasTakeoverFiles() {
 			t.Fatalf("traces remain: %v", crashed.Files())
 		}
 	}
@@ -110,7 +114,7 @@ func TestPowerFailureDuringUndo(t *testing.T) {
 func TestPowerFailureDuringRelease(t *testing.T) {
 	original, disk := loadBroker(t), loadBroker(t)
 	must(t, takeOver(disk))
-	release, err := PlanRelease(disk, dir)
+	release, err := PlanRelease(disk, dir, nil)
 	must(t, err)
 	for _, crashed := range crashesOf(t, disk, release.Apply) {
 		checkRecords(t, crashed)
@@ -129,7 +133,7 @@ func TestPowerFailureDuringRelease(t *testing.T) {
 func TestTakeoverNeedsSpace(t *testing.T) {
 	disk := loadBroker(t)
 	disk.SetLimit(64 << 20)
-	if err := takeOver(disk); !errors.Is(err, syscall.ENOSPC) || kafkadir.HasEntry(disk, dir, scratchDir) {
+	if err := takeOver(disk); !errors.Is(err, syscall.ENOSPC) || kafkadir.HasEntry(disk, dir, volume.ScratchDir) {
 		t.Fatal(err)
 	}
 }

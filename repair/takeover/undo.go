@@ -1,23 +1,26 @@
 package takeover
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"path/filepath"
+	"slices"
+	"strings"
 
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/exit"
-	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/replay"
+	"chronik.dev/chronik/walinspect"
 )
 
-// Written is what a node has written to one partition since the takeover.
+// Written is a range that only the node has. It was written since the takeover, or Kafka's files have lost it.
 type Written struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -34,66 +37,128 @@ type Undo struct {
 	// Unknown says why Written may be incomplete, or is empty.
 	Unknown string `json:"unknown,omitempty"`
 
-	fsys vfs.FS
-	lock io.Closer
+	fsys     vfs.FS
+	volume   *volume.Volume
+	compared volume.Comparison
+	lock     io.Closer
 }
 
-// PlanUndo finds out what an undo would discard. The caller must close the result.
-func PlanUndo(fsys vfs.FS, dir string) (*Undo, error) {
-	u := &Undo{Dir: dir, Written: []Written{}, fsys: fsys}
-	r, err := readRecord(fsys, dir)
+// PlanUndo finds out what an undo would discard. accepted is the value of --accept-loss, or nil. The caller must close
+// the result.
+func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
+	v, err := findVolume(fsys, path)
+	if err != nil {
+		return nil, err
+	}
+	u := &Undo{Dir: v.Path, Written: []Written{}, fsys: fsys, volume: v}
+	r, err := v.ReadRecord()
 	switch {
-	case err == nil && r.IsReleased:
+	case v.IsReleased():
 		return nil, exit.Refusedf("the files of Apache Kafka in %s have been released, so there is no way back; to "+
-			"copy the records to Kafka, use 'chronik wal replay DIR --to HOST:PORT'", dir)
-	case !kafkadir.HasEntry(fsys, dir, kafkadir.TakenOverDir, scratchDir, recordFile):
-		return nil, exit.Errorf(exit.NotFound, "%s has not been taken over; name the directory in log.dirs", dir)
-	case !kafkadir.IsTakenOver(fsys, dir):
-		u.lock, err = fsys.Lock(dir) // a takeover may be in progress
+			"copy the records to Kafka, use 'chronik wal replay DIR --to HOST:PORT'", v.Path)
+	case v.Kind != volume.TakenOver:
+		u.lock, err = fsys.Lock(v.Path) // a takeover may be in progress
 		return u, err
 	case err != nil:
 		return nil, exit.Refusedf("it is unknown whether the files of Apache Kafka are complete: %w; if they are, move "+
-			"%s out of %s", err, kafkadir.TakenOverDir, dir)
+			"%s out of %s", err, kafkadir.TakenOverDir, v.Path)
+	case isMember(fsys, v):
+		return nil, exit.Refusedf("%s has become a member of a cluster; remove the node with 'chronik cluster drain' "+
+			"and 'chronik cluster remove-node', and then move that directory out of %s", v.Data, v.Path)
 	}
 	u.SinceMS = r.TimeMS
-	data := filepath.Join(dir, kafkadir.TakenOverDir)
-	if kafkadir.HasEntry(fsys, data, datadir.MemberFile) {
-		return nil, exit.Refusedf("%s has become a member of a cluster; remove the node with 'chronik cluster drain' "+
-			"and 'chronik cluster remove-node', and then move that directory out of %s", data, dir)
-	}
-	if err := u.listWritten(data, r); errors.Is(err, vfs.ErrLocked) {
+	u.compared = v.Compare()
+	if err := u.listWritten(); errors.Is(err, vfs.ErrLocked) {
 		return nil, err
 	} else if err != nil {
 		u.Unknown = err.Error()
 	}
-	if u.lock, err = fsys.Lock(data); err != nil {
-		return nil, fmt.Errorf("%s: %w", data, err)
+	if err := u.checkKafkaFiles(accepted); err != nil {
+		return nil, err
+	}
+	if u.lock, err = fsys.Lock(v.Data); err != nil {
+		return nil, fmt.Errorf("%s: %w", v.Data, err)
 	}
 	return u, nil
 }
 
+// checkKafkaFiles fails if Kafka would not serve what it had at the takeover, unless that loss is accepted.
+func (u *Undo) checkKafkaFiles(accepted *int64) error {
+	if len(u.compared.Changes) > 0 && !isAccepted(accepted, u.loss()) {
+		return describeChanged(u.fsys, u.volume, u.compared).Err()
+	}
+	doubt := cmp.Or(u.compared.Unknown, verifyKeptSide(u.fsys, u.Dir, walinspect.Kafka, u.isStated))
+	if doubt != nil {
+		u.Unknown = cmp.Or(u.Unknown, doubt.Error())
+		if !isAccepted(accepted, finding.LossUnknown) {
+			return rejectUnknownLoss("takeover undo", u.volume, doubt.Error())
+		}
+	}
+	return checkAccepted("takeover undo", u.volume, accepted, u.loss())
+}
+
+// isStated reports whether a finding in Kafka's files is only about records that the comparison has found missing.
+func (u *Undo) isStated(f *finding.Finding) bool {
+	name, _, _ := strings.Cut(filepath.ToSlash(f.File), "/")
+	if kafkadir.StateOf(name) != kafkadir.Current {
+		return true // the node has no records from such a directory
+	}
+	return slices.ContainsFunc(u.compared.Changes, func(c volume.Change) bool {
+		first, last, isKnown := f.OffsetRange()
+		return c.Name == name && c.Removed.Len() > 0 && (!isKnown || (first >= c.Removed.From && last < c.Removed.To))
+	})
+}
+
+// loss returns the value that --accept-loss needs.
+func (u *Undo) loss() int64 {
+	if u.Unknown != "" || u.compared.Unknown != nil {
+		return finding.LossUnknown
+	}
+	return u.Records
+}
+
 // listWritten reads the data directory as a replay would, because the WAL of a killed node has the newest records.
-func (u *Undo) listWritten(data string, r *record) error {
+func (u *Undo) listWritten() error {
+	data := u.volume.Data
+	r, err := u.volume.ReadRecord()
+	if err != nil {
+		return err
+	}
 	preview, err := replay.PreviewDir(replay.DirOptions{FS: u.fsys, Dir: data, Out: filepath.Join(u.Dir, "unused")})
 	if err != nil {
 		return err
 	}
-	taken := map[ident.PartitionName]takenLog{}
-	for _, l := range r.Logs {
-		taken[ident.PartitionName{Topic: l.Topic, Partition: l.Partition}] = l
+	taken := indexLogs(r)
+	removed := map[string]volume.Range{}
+	for _, c := range u.compared.Changes {
+		removed[c.Name] = c.Removed
 	}
 	for _, p := range preview.Partitions {
-		w := Written{p.Topic, p.Partition, p.From, p.To}
-		l, wasTaken := taken[ident.PartitionName{Topic: p.Topic, Partition: p.Partition}]
-		if wasTaken && l.TopicID == readTopicID(u.fsys, data, p.Topic, p.Partition) {
-			w.From = max(w.From, l.End)
+		name := logstate.DirName(p.Topic, p.Partition)
+		if l, wasTaken := taken[name]; wasTaken && l.TopicID == readTopicID(u.fsys, data, p.Topic, p.Partition) {
+			lost := removed[name]
+			u.addWritten(Written{p.Topic, p.Partition, max(p.From, lost.From), min(p.To, l.End, lost.To)})
+			p.From = max(p.From, l.End)
 		}
-		if w.From < w.To && !metadata.IsCoordinatorTopic(p.Topic) && p.Topic != metadata.ShareStateTopic {
-			u.Written = append(u.Written, w)
-			u.Records += w.To - w.From
-		}
+		u.addWritten(Written{p.Topic, p.Partition, p.From, p.To})
 	}
 	return nil
+}
+
+func (u *Undo) addWritten(w Written) {
+	if w.From < w.To && !volume.IsInternal(w.Topic) {
+		u.Written = append(u.Written, w)
+		u.Records += w.To - w.From
+	}
+}
+
+// indexLogs returns the logs of a record by the names of their directories.
+func indexLogs(r *volume.Record) map[string]volume.TakenLog {
+	logs := map[string]volume.TakenLog{}
+	for _, l := range r.Logs {
+		logs[logstate.DirName(l.Topic, l.Partition)] = l
+	}
+	return logs
 }
 
 // readTopicID returns the topic ID of a partition in a data directory, or "" if it is unknown.
@@ -107,26 +172,16 @@ func readTopicID(fsys vfs.FS, data, topic string, partition int32) string {
 
 // Apply deletes the node's data directory, and every other trace of the takeover.
 func (u *Undo) Apply() error {
-	scratch := filepath.Join(u.Dir, scratchDir)
-	if err := vfs.RemoveAll(u.fsys, scratch); err != nil {
-		return err
-	}
-	// No node may start on a directory that is partly deleted.
-	if kafkadir.IsTakenOver(u.fsys, u.Dir) {
-		if err := u.fsys.Rename(filepath.Join(u.Dir, kafkadir.TakenOverDir), scratch); err != nil {
+	if u.volume.Kind == volume.TakenOver {
+		if err := vfs.RemoveAll(u.fsys, filepath.Join(u.Dir, volume.ScratchDir)); err != nil {
 			return err
 		}
-		if err := u.fsys.SyncDir(u.Dir); err != nil {
-			return err
-		}
-		if err := vfs.RemoveAll(u.fsys, scratch); err != nil {
+		// No node may start on a directory that is partly deleted.
+		if err := renameOnFullDisk(u.fsys, u.Dir, kafkadir.TakenOverDir, volume.ScratchDir); err != nil {
 			return err
 		}
 	}
-	if err := u.fsys.Remove(filepath.Join(u.Dir, recordFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return u.fsys.SyncDir(u.Dir)
+	return removeRemains(u.fsys, u.Dir)
 }
 
 // Close releases the lock.

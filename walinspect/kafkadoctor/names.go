@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/walinspect/forecast"
 	"chronik.dev/chronik/walinspect/kraft"
@@ -145,6 +146,14 @@ func (e *exam) addForeignDir(path string) {
 		c.Diagnosis = "A log directory has another log directory in it, such as a backup or that of another node."
 		c.Fix = nil
 		c.Next = advice.Manual("move %s out of the log directory or, if it has the node's data, name it in log.dirs", path)
+	} else if filepath.Base(path) == volume.ScratchDir {
+		c.Diagnosis = "A takeover by chronik, or its undo, was interrupted. No record is lost."
+		c.Fix = nil
+		c.Next = advice.Command("takeover undo", filepath.Dir(path))
+	} else if slices.ContainsFunc(volume.Classify(e.fs, path).All(), (*volume.Volume).HasNode) {
+		c.Diagnosis = "A log directory has the data of a chronik node in it, which may have records that Kafka lacks."
+		c.Fix = nil
+		c.Next = advice.Manual("stop that node, and move %s to another volume", path)
 	}
 	e.add(c)
 }

@@ -11,6 +11,9 @@ import (
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/walinspect"
 	"chronik.dev/chronik/walinspect/kraft"
@@ -38,15 +41,32 @@ func IsNode(fsys vfs.FS, dirs []string, config string) bool {
 	}
 	isKafka := false
 	for _, dir := range dirs {
+		found := volume.DropFormatted(volume.Classify(fsys, dir).All())
+		hasKafka := slices.ContainsFunc(found, func(v *volume.Volume) bool {
+			return !v.HasNode() && kafkadir.HasFiles(fsys, v.Path)
+		})
+		if !hasKafka && slices.ContainsFunc(found, (*volume.Volume).HasNode) {
+			return false
+		}
+		// A partition or a single file is not a node.
 		target, err := walinspect.Open(walinspect.Options{FS: fsys, Path: dir})
 		if errors.Is(err, walinspect.ErrLocked) || (err == nil && target.Kind != walinspect.KafkaDir) {
 			return false
 		}
-		isKafka = isKafka || err == nil || kafkadir.HasEntry(fsys, dir, kafkadir.LockFile, datadir.UnfinishedDir) ||
-			len(kafkadir.FindLogDirs(fsys, dir)) > 0
+		isKafka = isKafka || hasKafka || kafkadir.HasEntry(fsys, dir, kafkadir.LockFile, datadir.UnfinishedDir)
 	}
 	return isKafka || settings.Get("process.roles") != "" || settings.Get("zookeeper.connect") != "" ||
 		settings.IsUnresolved("process.roles", "zookeeper.connect")
+}
+
+// ListConfiguredDirs returns the directories that a file with a node's settings names, or none if they are unknown.
+func ListConfiguredDirs(fsys vfs.FS, config string) []string {
+	settings, err := kafkadir.ReadSettings(fsys, config)
+	if err != nil || !knowsDirs(settings) || settings.Get("log.dirs")+settings.Get("log.dir")+
+		settings.Get("process.roles")+settings.Get("zookeeper.connect") == "" {
+		return nil
+	}
+	return configuredDirs(settings)
 }
 
 // configuredLogDirs returns the directories for partitions that the settings name.
@@ -147,6 +167,11 @@ func (e *exam) loadNode() (err error) {
 	for _, path := range n.Dirs() {
 		if slices.ContainsFunc(e.dirs, func(d *logDir) bool { return e.isSameDir(d.path, path) }) {
 			continue // checkSurroundings reports it
+		}
+		// The settings may name more directories than the operator did.
+		if volume.Classify(e.fs, path).HasNode() {
+			return exit.Refusedf("%s has the data of a chronik node, so it is not examined or repaired as Apache "+
+				"Kafka's; run %s", path, advice.Command("doctor", path).Quoted())
 		}
 		dir := &logDir{path: path, checkpoints: kafkadir.ReadCheckpoints(e.fs, path)}
 		dir.meta, dir.metaErr = kafkadir.ReadMeta(e.fs, path)

@@ -25,6 +25,14 @@ type File struct {
 // IsSwap reports whether the file is the output of a compaction that Kafka has not installed yet.
 func (f File) IsSwap() bool { return strings.HasSuffix(f.Name(), SwapSuffix) }
 
+// View returns a file system in which the file's segment has its regular names.
+func (f File) View(fsys vfs.FS) vfs.FS {
+	if f.IsSwap() {
+		return swapFS{fsys}
+	}
+	return fsys
+}
+
 // Files lists the files of a partition that are named by an offset, ordered by offset and kind.
 type Files []File
 

@@ -1,8 +1,6 @@
 package kafkadir
 
 import (
-	"path/filepath"
-
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -12,11 +10,3 @@ const TakenOverDir = "chronik.data"
 
 // IsTakenOver reports whether a node has taken over a log directory.
 func IsTakenOver(fsys vfs.FS, dir string) bool { return HasEntry(fsys, dir, TakenOverDir) }
-
-// ResolveTakenOver returns the data directory inside dir if a node has taken dir over, and otherwise dir.
-func ResolveTakenOver(fsys vfs.FS, dir string) string {
-	if IsTakenOver(fsys, dir) {
-		return filepath.Join(dir, TakenOverDir)
-	}
-	return dir
-}

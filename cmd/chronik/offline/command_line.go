@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
@@ -49,12 +48,17 @@ func acceptDirFlag(a *output.App, cmd *cobra.Command) {
 	validate := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		args = withDirs(args)
-		// usage.ExplainError names a missing argument by counting those of the flag set.
+		// An unset shell variable must not select the current directory.
+		hasEmpty := slices.Contains(args, "")
+		if !hasEmpty {
+			args = resolvePaths(a.Host.FS, cmd, args)
+		}
+		// The flag set gets the resolved arguments, so that no part of a command sees the others. usage.ExplainError
+		// also names a missing argument by counting them.
 		if err := cmd.Flags().Parse(slices.Concat([]string{"--"}, args)); err != nil {
 			return err
 		}
-		if slices.Contains(args, "") {
-			// An unset shell variable must not select the current directory.
+		if hasEmpty {
 			return usage.Errorf("an argument is empty; for the current directory, specify a dot")
 		}
 		return validate(cmd, args)
@@ -62,9 +66,8 @@ func acceptDirFlag(a *output.App, cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		args := slices.Clone(cmd.Flags().Args())
-		// After a takeover, the files of Apache Kafka are outdated, and must stay unchanged.
-		for i, arg := range args {
-			args[i] = kafkadir.ResolveTakenOver(a.Host.FS, arg)
+		if err := checkVolumes(a, cmd, args); err != nil {
+			return err
 		}
 		return run(cmd, args)
 	}

@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,6 +109,9 @@ func newDoctor(a *output.App, cluster ClusterDoctor) *cobra.Command {
 			if logs, others := o.splitLogPaths(paths); len(logs) > 0 {
 				return o.runOnServerLog(cmd.Context(), a, logs[0], others)
 			}
+			if d := findLostData(o.fs, paths); d != nil && o.bundle+o.since == "" {
+				return cmp.Or(output.PrintDocument(a, "doctor", *d, liveDiagnosis.writeText), d.err())
+			}
 			if o.selectsKafka(paths) {
 				return o.runOnKafka(cmd.Context(), a, paths, nil)
 			}
@@ -200,6 +204,7 @@ func (o *doctorOptions) run(
 		return fmt.Errorf("cannot examine %s: %w", target.Path, err)
 	}
 	result := o.addClusterProblems(ctx, target, d)
+	result.addVolume(o.fs, target.Path)
 	if printErr := output.PrintDocument(a, "doctor", result, liveDiagnosis.writeText); printErr != nil {
 		return printErr
 	}
@@ -210,7 +215,7 @@ func (o *doctorOptions) run(
 		return nodeStartedError(target.Path, "", err)
 	}
 	if o.config != "" {
-		if err := checkCertificates(a.Err, o.config); err != nil && verdictCode(d.Verdict) == exit.Clean {
+		if err := checkCertificates(a.Err, o.config); err != nil && verdictCode(result.Verdict) == exit.Clean {
 			return err
 		} else if err != nil {
 			printf(a.Err, "certificates: %v\n", err)
@@ -255,6 +260,9 @@ func writeFindings(w io.Writer, d walinspect.Diagnosis) {
 	}
 	if len(d.Problems) > 0 {
 		fmt.Fprintln(w)
+	}
+	for _, note := range d.Notes {
+		printLine(w, "note: %s", note)
 	}
 	if d.KafkaLog != nil {
 		writeLogScope(w, &d)

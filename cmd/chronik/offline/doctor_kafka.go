@@ -93,6 +93,9 @@ func (o *doctorOptions) runOnKafka(ctx context.Context, a *output.App, paths []s
 		return err
 	}
 	result := liveDiagnosis{Diagnosis: *d}
+	for _, dir := range report.Node.Dirs() {
+		result.addVolume(o.fs, dir)
+	}
 	if o.live && report.Running {
 		o.askKafka(ctx, report, &result)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/humanize"
@@ -91,6 +92,9 @@ func (o *doctorOptions) runOnServerLog(ctx context.Context, a *output.App, name 
 	if len(paths) > 0 {
 		// A node that has never started has an empty directory, or none.
 		d = log.DiagnoseWithoutFiles(paths)
+	}
+	if isOneNode(o.fs, paths) {
+		adviseUndo(d, volume.Classify(o.fs, paths[0]))
 	}
 	if err := output.PrintDocument(a, "doctor", *d, diagnosisText); err != nil {
 		return err

@@ -94,7 +94,7 @@ Exit codes: 0 success, 5 a node is running.`,
 			return cobra.MinimumNArgs(1)(cmd, args)
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			if config != "" || kafkadoctor.IsNode(a.Host.FS, args, "") {
+			if (config != "" && !isOneNode(a.Host.FS, args)) || kafkadoctor.IsNode(a.Host.FS, args, "") {
 				return collectKafka(a, args, config, &out)
 			}
 			return recoverCollect(a, args, &out)

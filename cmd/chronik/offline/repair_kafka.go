@@ -44,9 +44,10 @@ func (o *kafkaPlanOptions) selectDirs(a *output.App, cmd *cobra.Command, opts *p
 		if name := firstGiven(cmd, "owner", "deep", "log"); name != "" {
 			return usage.Errorf("--%s is only for the log directories of Apache Kafka", name)
 		}
-		if name := firstGiven(cmd, "config", "cluster-id", "bring-back"); name != "" || len(o.Dirs) != 1 {
+		if name := firstGiven(cmd, "cluster-id", "bring-back"); name != "" || len(o.Dirs) != 1 ||
+			(cmd.Flags().Changed("config") && !isOneNode(a.Host.FS, o.Dirs)) {
 			return usage.Errorf("specify one data directory of chronik, or the log directories or --config of a node " +
-				"of Apache Kafka; --config, --cluster-id and --bring-back are only for Apache Kafka")
+				"of Apache Kafka; --cluster-id and --bring-back are only for Apache Kafka")
 		}
 		return nil
 	}

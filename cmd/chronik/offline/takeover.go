@@ -9,17 +9,30 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/repair/takeover"
 )
 
-type takeoverOptions struct{ yes, dryRun bool }
+type takeoverOptions struct {
+	yes, dryRun bool
+	acceptLoss  int64
+}
 
-const takeoverDirHelp = `DIR is the log directory that Apache Kafka has used. Without it, use that of 'chronik serve'
-without flags, which in a container is the mounted volume.`
+// accepted returns the value of --accept-loss, or nil.
+func (o *takeoverOptions) accepted(cmd *cobra.Command) *int64 {
+	if !cmd.Flags().Changed("accept-loss") {
+		return nil
+	}
+	return &o.acceptLoss
+}
+
+const takeoverDirHelp = `If Kafka's files have changed since the takeover, or if the side that stays is damaged, the command
+says so and needs --accept-loss. It needs no free disk space.
+
+DIR is the log directory that Apache Kafka has used, or the top of its volume. Without it, use that
+of 'chronik serve' without flags, which in a container is the mounted volume.`
 
 func newTakeover(a *output.App) *cobra.Command {
 	o := &takeoverOptions{}
@@ -29,27 +42,30 @@ func newTakeover(a *output.App) *cobra.Command {
 		Long: `Give a directory back to Apache Kafka, which then serves what it had before the takeover. Stop the
 node first. The command lists the records that were written since, and discards them after a
 confirmation. Group offsets, topics, settings, users and ACLs also go back to that time.
+Restart all clients when Kafka runs again.
 
 To keep the newer records, first copy them with 'chronik wal replay DIR --to-dir OUT'.
 
 ` + takeoverDirHelp,
 		Example: "  chronik takeover undo /var/lib/kafka/data --dry-run",
-		RunE:    func(_ *cobra.Command, args []string) error { return o.undo(a, args) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return o.undo(a, args, o.accepted(cmd)) },
 	}
 	release := &cobra.Command{
 		Use:   "release [DIR]",
 		Short: "Delete the files of Apache Kafka, and with them the way back",
 		Long: `Delete the files of Apache Kafka from a directory that a node has taken over, which frees their
-space. The node may keep running.
+space. The node may keep running. Directories that the takeover has left out stay, and are listed.
 
 ` + takeoverDirHelp,
 		Example: "  chronik takeover release /var/lib/kafka/data",
-		RunE:    func(_ *cobra.Command, args []string) error { return o.release(a, args) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return o.release(a, args, o.accepted(cmd)) },
 	}
 	for _, cmd := range []*cobra.Command{undo, release} {
 		cmd.Args = cobra.MaximumNArgs(1)
 		cmd.Flags().BoolVar(&o.yes, "yes", false, "skip the confirmation prompt")
 		cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show what would be deleted without deleting it")
+		cmd.Flags().Var((*lossValue)(&o.acceptLoss), "accept-loss",
+			"accept the loss of `N` records that the command has stated, or \"unknown\"; implies --yes")
 		usage.FormatFlag(a, cmd)
 		usage.WithEffect(cmd, usage.ChangesDir)
 	}
@@ -62,32 +78,30 @@ Kafka. It copies the data, and leaves Kafka's files unchanged. These commands en
 	}, undo, release)
 }
 
-// findLogDir returns the log directory that the arguments or the node's settings name.
-func findLogDir(a *output.App, args []string) (dir string, err error) {
+// findLogDir returns the directory that the arguments or the node's settings name.
+func findLogDir(a *output.App, args []string) (string, error) {
 	if len(args) > 0 {
-		dir = filepath.Clean(args[0])
-	} else {
-		cfg, err := usage.LoadNodeConfig(nil, os.Environ())
-		if err != nil {
-			return "", err
-		}
-		if err := usage.LocateDataDir(a.Host.FS, cfg); err != nil {
-			return "", err
-		}
-		dir = cfg.DataDir()
+		return filepath.Clean(args[0]), nil
 	}
-	if filepath.Base(dir) == kafkadir.TakenOverDir {
-		return filepath.Dir(dir), nil
+	cfg, err := usage.LoadNodeConfig(nil, os.Environ())
+	if err != nil {
+		return "", err
 	}
-	return dir, nil
+	err = usage.LocateDataDir(a.Host.FS, cfg)
+	return cfg.DataDir(), err
 }
 
-func (o *takeoverOptions) undo(a *output.App, args []string) error {
+// restartClients is the step after an undo. A Java consumer of Kafka 3.7 ignores a leader whose epoch is lower than one
+// that it has seen. Any consumer may be past the end of Kafka's log, and Kafka gives out the node's producer IDs again.
+const restartClients = "stop all clients before Kafka starts, and start them again afterwards: one that keeps running " +
+	"has the node's leader epochs, offsets and producer IDs, and may stall or skip records without an error"
+
+func (o *takeoverOptions) undo(a *output.App, args []string, accepted *int64) error {
 	dir, err := findLogDir(a, args)
 	if err != nil {
 		return err
 	}
-	u, err := takeover.PlanUndo(a.Host.FS, dir)
+	u, err := takeover.PlanUndo(a.Host.FS, dir, accepted)
 	if err != nil {
 		return err
 	}
@@ -95,13 +109,16 @@ func (o *takeoverOptions) undo(a *output.App, args []string) error {
 	if err := output.PrintDocument(a, "takeover-undo", u, undoText); err != nil || o.dryRun {
 		return err
 	}
-	if err := a.Confirm(o.yes || u.SinceMS == 0, "this discards "+describeWritten(u), "undo"); err != nil {
+	isConfirmed := o.yes || accepted != nil || u.SinceMS == 0
+	if err := a.Confirm(isConfirmed, "this discards "+describeWritten(u), "undo"); err != nil {
 		return err
 	}
 	if err := u.Apply(); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.Err, "%s is Apache Kafka's again\nnext: start Kafka; chronik would take the directory over again\n", dir)
+	printLine(a.Err, "%s is Apache Kafka's again", u.Dir)
+	printLine(a.Err, "next: %s", restartClients)
+	printLine(a.Err, "next: start Kafka; chronik would take the directory over again")
 	return nil
 }
 
@@ -131,25 +148,26 @@ func undoText(u *takeover.Undo, w io.Writer) error {
 		return err
 	}
 	if u.Unknown != "" {
-		printLine(w, "the node's data cannot be read: %s", u.Unknown)
+		printLine(w, "the loss cannot be counted: %s", u.Unknown)
 	}
+	printLine(w, "all clients need a restart after an undo")
 	printLine(w, "an undo discards %s", describeWritten(u))
 	return nil
 }
 
-func (o *takeoverOptions) release(a *output.App, args []string) error {
+func (o *takeoverOptions) release(a *output.App, args []string, accepted *int64) error {
 	dir, err := findLogDir(a, args)
 	if err != nil {
 		return err
 	}
-	r, err := takeover.PlanRelease(a.Host.FS, dir)
+	r, err := takeover.PlanRelease(a.Host.FS, dir, accepted)
 	if err != nil {
 		return err
 	}
 	if !o.dryRun && len(r.Names) > 0 {
 		consequence := fmt.Sprintf("this deletes the files of Apache Kafka in %s (%s), so that Kafka cannot use the "+
-			"directory again", dir, humanize.Size(r.Bytes))
-		if err := a.Confirm(o.yes, consequence, "release"); err != nil {
+			"directory again", r.Dir, humanize.Size(r.Bytes))
+		if err := a.Confirm(o.yes || accepted != nil, consequence, "release"); err != nil {
 			return err
 		}
 		if err := r.Apply(); err != nil {
@@ -163,6 +181,9 @@ func (o *takeoverOptions) release(a *output.App, args []string) error {
 		}
 		printLine(w, "%s %d files and directories of Apache Kafka in %s (%s)", verb, len(r.Names), r.Dir,
 			humanize.Size(r.Bytes))
+		for _, name := range r.Kept {
+			printLine(w, "kept: %s, which the takeover has not copied", filepath.Join(r.Dir, name))
+		}
 		return nil
 	})
 }

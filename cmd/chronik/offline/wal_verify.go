@@ -26,11 +26,14 @@ type walVerifyOptions struct {
 func newWalVerify(a *output.App) *cobra.Command {
 	o := &walVerifyOptions{walOptions: walOptions{fs: a.Host.FS}}
 	cmd := &cobra.Command{
-		Use:   "verify [PATH]",
+		Use:   "verify [PATH...]",
 		Short: "Check all files for damage and explain each finding",
 		Long: `Read all files under PATH (a data directory, a partition directory, one segment, or a Kafka log
 directory) and report every finding: the file and byte position, which partitions and offsets were
 stored there, the evidence, and the command to run next. Verification continues after damage.
+
+With several paths, or with a folder that has directories of brokers up to three levels below it,
+each is verified, and the exit code is the most severe one.
 
 ` + defaultPathHelp + `
 
@@ -49,10 +52,14 @@ every record, and checks every index against the batches.
 Exit codes: 0 clean, 3 corrupt, 4 torn, 5 the node is running, 6 I/O error, 10
 undecided, 13 denied, 15 unknown format version.`,
 		Example: `  chronik wal verify ./chronik-data
+  chronik wal verify node1/data node2/data node3/data
   chronik wal verify --deep -o json ./chronik-data
   chronik wal verify --format kafka /var/lib/kafka/data`,
-		Args: cobra.MaximumNArgs(1),
+		Args: cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return o.verifySeveral(a, args)
+			}
 			return o.withOptionalTarget(a, args, func(target *walinspect.Target, bar *output.Progress) error {
 				target.Bitflip = o.bitflip
 				return printFindings(a, "wal-verify", target, levelOf(o.fast, o.deep), bar)
@@ -158,6 +165,18 @@ func describeLost(what string, isTorn bool) string {
 }
 
 func verificationText(target *walinspect.Target, s *walinspect.Verification, w io.Writer) error {
+	err := writeVerification(s, w)
+	if needsDoctor(s) {
+		err = printf(w, "next: %s\n", target.DoctorCommand())
+	}
+	return err
+}
+
+func needsDoctor(s *walinspect.Verification) bool {
+	return (s.Kind == walinspect.DataDir || s.Kind == walinspect.KafkaDir) && s.Verdict != finding.Clean
+}
+
+func writeVerification(s *walinspect.Verification, w io.Writer) error {
 	var counts []string
 	for v, n := range s.Findings {
 		counts = append(counts, fmt.Sprintf("%d %s", n, v))
@@ -168,9 +187,5 @@ func verificationText(target *walinspect.Target, s *walinspect.Verification, w i
 	}
 	printf(w, "%s: %s (%s): %s\n", s.Target, colored(s.Verdict), s.Kind,
 		strings.Join(counts, ", "))
-	err := printf(w, "%s read in %.1f s (%s)%s\n", humanize.Size(s.Bytes), s.Seconds, s.Level, s.Scope())
-	if (s.Kind == walinspect.DataDir || s.Kind == walinspect.KafkaDir) && s.Verdict != finding.Clean {
-		err = printf(w, "next: %s\n", target.DoctorCommand())
-	}
-	return err
+	return printf(w, "%s read in %.1f s (%s)%s\n", humanize.Size(s.Bytes), s.Seconds, s.Level, s.Scope())
 }

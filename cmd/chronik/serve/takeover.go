@@ -2,8 +2,10 @@ package serve
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -11,11 +13,13 @@ import (
 	"chronik.dev/chronik/broker/embed"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/cmd/chronik/volumes"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/kafkaimport"
 	"chronik.dev/chronik/repair/takeover"
 )
@@ -40,7 +44,16 @@ func prepareDataDir(ctx context.Context, n *embed.Node) error {
 			return usage.Error(err)
 		}
 	}
-	if !cfg.TakesOverKafka() || n.Restore != nil || !takeover.IsDue(fsys, dir) {
+	v := volume.Classify(fsys, dir)
+	switch {
+	case v.Kind == volume.Folder:
+		return exit.Refusedf("%s is not empty and is not a chronik data directory, but %s below it has the data of a "+
+			"broker; name that in log.dirs, or choose an empty directory", dir, v.Members[0].Path)
+	case v.HasNode() || v.HasLostData():
+		return checkVolume(n, v, log)
+	case v.CanBeTakenOver() && n.Restore != nil:
+		return exit.Refusedf("%s is a log directory of Apache Kafka; restore into an empty directory", dir)
+	case !v.CanBeTakenOver() || !cfg.TakesOverKafka() || v.Path != filepath.Clean(dir):
 		return nil // the node does not open a directory of Apache Kafka
 	}
 	if len(cfg.Peers()) > 0 {
@@ -54,6 +67,32 @@ func prepareDataDir(ctx context.Context, n *embed.Node) error {
 	}
 	logTakeover(log, cfg, dir, report)
 	return usage.LocateDataDir(fsys, cfg)
+}
+
+// checkVolume keeps a node from starting where it would hide records, or the loss of its own.
+func checkVolume(n *embed.Node, v *volume.Volume, log *slog.Logger) error {
+	fsys := n.Host.FS
+	if err := kafkadir.CheckStopped(fsys, v.Path); errors.Is(err, vfs.ErrLocked) {
+		return err
+	}
+	compared := v.Compare()
+	if conflict := takeover.FindConflict(fsys, v, compared); conflict != nil {
+		return conflict.Err()
+	}
+	if compared.Unknown != nil {
+		log.Warn("it is unknown whether the files of Apache Kafka have changed since the takeover", "error",
+			compared.Unknown)
+	}
+	if !takeover.NeedsData(fsys, v) {
+		return nil
+	}
+	if n.Restore == nil && len(n.Config.Peers()) == 0 {
+		return takeover.DescribeLostData(v).Err()
+	}
+	data := filepath.Join(v.Path, kafkadir.TakenOverDir)
+	log.Warn("the data of the takeover is lost, so the node starts empty and ignores Kafka's files", "directory", data)
+	n.Config.MoveDataDir(data, "taken over from Apache Kafka")
+	return nil
 }
 
 // awaitTakeover reports the progress of a takeover. After a signal it leaves the takeover running, because the process

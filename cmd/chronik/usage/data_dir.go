@@ -1,8 +1,10 @@
 package usage
 
 import (
+	"path/filepath"
+
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/cmd/chronik/volumes"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -28,8 +30,8 @@ func LocateDataDir(fsys vfs.FS, cfg *config.Config) error {
 			cfg.MoveDataDir(dir, c.Describe(dir))
 		}
 	}
-	if dir := kafkadir.ResolveTakenOver(fsys, cfg.DataDir()); dir != cfg.DataDir() {
-		cfg.MoveDataDir(dir, "taken over from Apache Kafka")
+	if v := volume.Classify(fsys, cfg.DataDir()); v.HasNode() && v.Data != filepath.Clean(cfg.DataDir()) {
+		cfg.MoveDataDir(v.Data, "taken over from Apache Kafka")
 	}
 	return nil
 }

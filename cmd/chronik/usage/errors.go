@@ -180,7 +180,7 @@ func unknownFlag(cmd *cobra.Command, e *pflag.NotExistError) error {
 	}
 	typed := e.GetSpecifiedName()
 	text := fmt.Sprintf("%s has no flag --%s", cmd.CommandPath(), typed)
-	for _, arg := range requiredArgs(strings.Replace(cmd.Use, "[PATH]", "PATH", 1)) {
+	for _, arg := range requiredArgs(strings.NewReplacer("[PATH]", "PATH", "[PATH...]", "PATH").Replace(cmd.Use)) {
 		isDirArg := arg == "PATH" || arg == "DIR"
 		if strings.EqualFold(typed, arg) || (isDirArg && slices.Contains(dirFlagNames, typed)) {
 			return fmt.Errorf("%s: %s is a positional argument%s", text, arg, usageHint(cmd))

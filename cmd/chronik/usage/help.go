@@ -29,10 +29,21 @@ const (
 	ReadOnlyUnlessAllowed Effect = "Changes the cluster only with --allow-changes. Without it, the command is read-only."
 )
 
+const effectAnnotation = "effect"
+
 // WithEffect appends the effect to the command's description and returns the command.
 func WithEffect(cmd *cobra.Command, e Effect) *cobra.Command {
 	cmd.Long = strings.TrimSpace(cmd.Long) + "\n\n" + string(e)
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
+	}
+	cmd.Annotations[effectAnnotation] = string(e)
 	return cmd
+}
+
+// HasEffect reports whether WithEffect has given a command an effect.
+func HasEffect(cmd *cobra.Command, e Effect) bool {
+	return cmd.Annotations[effectAnnotation] == string(e)
 }
 
 // CommandGroup makes cmd a parent of the given subcommands. Run on its own, it prints its help.

@@ -8,8 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/kafkaimport"
@@ -77,13 +76,14 @@ func (c Container) Choose() (string, error) {
 // findVolume returns the directory in a volume at one of KafkaPaths, or "" if there is no such volume. An empty
 // anonymous volume is the last choice, and none for a node that has data.
 func (c Container) findVolume(hasData bool) (string, error) {
-	var empty, anonymous, used []string
+	var empty, anonymous []string
+	var found []*volume.Volume
 	for _, path := range c.KafkaPaths {
 		for _, m := range c.Mounts {
 			if !m.holds(path) {
 				continue
 			}
-			used = slices.Concat(used, kafkaimport.FindDirs(c.FS, m.Point), c.findNodeDirs(m.Point, maxDepth))
+			found = append(found, volume.Classify(c.FS, m.Point).All()...)
 			switch {
 			case m.IsAnonymous:
 				anonymous = append(anonymous, path)
@@ -98,8 +98,7 @@ func (c Container) findVolume(hasData bool) (string, error) {
 	if !hasData {
 		empty = append(empty, anonymous...)
 	}
-	slices.Sort(used)
-	switch used = slices.Compact(used); {
+	switch used := c.selectUsed(found); {
 	case len(used) > 1:
 		return "", exit.Refusedf("several directories hold data: %s; name the current one in CHRONIKD_LOG_DIRS",
 			strings.Join(used, ", "))
@@ -111,28 +110,22 @@ func (c Container) findVolume(hasData bool) (string, error) {
 	return "", nil
 }
 
-// maxDepth is how far below the top of a volume a node's directory may be.
-const maxDepth = 3
+// isInUse reports whether a broker has run in a directory. A copy of some partitions does not count.
+func isInUse(v *volume.Volume) bool { return v.HasNode() || v.CanBeTakenOver() || v.HasLostData() }
 
-// findNodeDirs returns the directories in which a node has run.
-func (c Container) findNodeDirs(dir string, depth int) (found []string) {
-	if kafkadir.IsTakenOver(c.FS, dir) || datadir.HasNodeState(c.FS, dir) {
-		return []string{dir}
-	}
-	if depth == 0 || kafkadir.IsLogDir(c.FS, dir) {
-		return nil
-	}
-	entries, _ := c.FS.ReadDir(dir) // the node could not use such a directory either
-	for _, e := range entries {
-		if e.IsDir() && !strings.HasPrefix(e.Name(), ".") {
-			found = append(found, c.findNodeDirs(filepath.Join(dir, e.Name()), depth-1)...)
+func (c Container) hasData(dir string) bool { return isInUse(volume.Classify(c.FS, dir)) }
+
+// selectUsed returns the paths of the directories that are in use. One that Apache Kafka has only formatted does not
+// count beside a node's data.
+func (c Container) selectUsed(found []*volume.Volume) (used []string) {
+	hasNode := volume.Classify(c.FS, c.Configured).HasNode()
+	for _, v := range volume.DropFormatted(found) {
+		if isInUse(v) && (!hasNode || !v.IsOnlyFormatted()) {
+			used = append(used, v.Path)
 		}
 	}
-	return found
-}
-
-func (c Container) hasData(dir string) bool {
-	return len(c.findNodeDirs(dir, 0)) > 0 || kafkadir.IsLogDir(c.FS, dir)
+	slices.Sort(used)
+	return slices.Compact(used)
 }
 
 // mountOf returns the volume that holds a path, or nil if the container's own file system does.

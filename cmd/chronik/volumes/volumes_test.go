@@ -10,8 +10,22 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
+func newDisk(t *testing.T, files string) vfs.FS {
+	disk := vfstest.NewMem(1)
+	for file := range strings.FieldsSeq(files) {
+		if err := vfs.MkdirAll(disk, filepath.Dir(file)); err != nil {
+			t.Fatal(err)
+		}
+		if err := vfs.WriteFile(disk, file, []byte("content")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return disk
+}
+
 func TestChoose(t *testing.T) {
 	const own, confluent, bitnami = "/var/lib/chronik", "/var/lib/kafka/data", "/bitnami/kafka/data"
+	const segment = "/orders-0/00000000000000000000.log"
 	for _, c := range []struct {
 		name       string
 		mounts     string // beside the image's anonymous volume
@@ -31,8 +45,18 @@ func TestChoose(t *testing.T) {
 		{name: "released data", mounts: "/bitnami", files: "/bitnami/1/chronik.data/identity.0", want: "/bitnami/1"},
 		{
 			name: "two directories with data", mounts: "/bitnami " + confluent,
-			files: bitnami + "/identity.0 " + confluent + "/meta.properties", want: "several directories hold data",
+			files: bitnami + "/identity.0 " + confluent + "/meta.properties " + confluent + segment,
+			want:  "several directories hold data",
 		},
+		{
+			name: "Kafka has only formatted another volume", mounts: "/bitnami " + confluent,
+			files: bitnami + "/identity.0 " + confluent + "/meta.properties", want: bitnami,
+		},
+		{
+			name: "Kafka has only formatted its anonymous volume", anonymous: confluent,
+			files: own + "/identity.0 " + confluent + "/meta.properties", want: own,
+		},
+		{name: "lost data", mounts: "/bitnami", files: "/bitnami/1/chronik.released.json", want: "/bitnami/1"},
 		{name: "only anonymous volumes", anonymous: confluent, want: confluent},
 		{name: "the node's data in one of them", anonymous: confluent, files: own + "/identity.0", want: own},
 		{name: "a named volume first", anonymous: confluent, mounts: "/bitnami", want: bitnami},
@@ -55,15 +79,7 @@ func TestChoose(t *testing.T) {
 			files: own + "/identity.0 " + confluent + "/meta.properties", want: own,
 		},
 	} {
-		disk := vfstest.NewMem(1)
-		for file := range strings.FieldsSeq(c.files) {
-			if err := vfs.MkdirAll(disk, filepath.Dir(file)); err != nil {
-				t.Fatal(err)
-			}
-			if err := vfs.WriteFile(disk, file, nil); err != nil {
-				t.Fatal(err)
-			}
-		}
+		disk := newDisk(t, c.files)
 		container := Container{FS: disk, Configured: own, Source: c.source, KafkaPaths: []string{confluent, bitnami}}
 		if c.configured != "" {
 			container.Configured = c.configured

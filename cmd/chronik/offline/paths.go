@@ -1,0 +1,105 @@
+package offline
+
+import (
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"chronik.dev/chronik/broker/storage/volume"
+	"chronik.dev/chronik/cmd/chronik/output"
+	"chronik.dev/chronik/cmd/chronik/usage"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/takeover"
+	"chronik.dev/chronik/walinspect/kafkadoctor"
+)
+
+// resolvePaths replaces the arguments of a command by the directories that they stand for. A directory that was taken
+// over stands for the node's data, because the files of Apache Kafka are outdated and must stay unchanged.
+func resolvePaths(fsys vfs.FS, cmd *cobra.Command, args []string) (resolved []string) {
+	if cmd.Parent().Name() == "takeover" {
+		return args // these commands work on both sides
+	}
+	if cmd.Flags().Lookup("config") != nil {
+		args = resolveSettings(fsys, cmd, args)
+	}
+	for _, arg := range args {
+		v := volume.Classify(fsys, arg)
+		members := selectMembers(cmd, v)
+		if len(members) == 0 || v.Path != filepath.Clean(arg) ||
+			(v.Kind != volume.Folder && pathOf(cmd, v) == v.Path) {
+			resolved = append(resolved, arg)
+			continue
+		}
+		for _, member := range members {
+			resolved = append(resolved, pathOf(cmd, member))
+		}
+	}
+	return resolved
+}
+
+// pathOf returns the side of a volume that a command reads.
+func pathOf(cmd *cobra.Command, v *volume.Volume) string {
+	if format, _ := cmd.Flags().GetString("format"); format == "kafka" || !v.HasNode() {
+		return v.Path
+	}
+	return v.Data
+}
+
+// selectMembers returns the directories that a path stands for in a command, or none if it stays as it was given.
+func selectMembers(cmd *cobra.Command, v *volume.Volume) []*volume.Volume {
+	if v.Kind != volume.Folder || verbOf(cmd) == "wal verify" {
+		return v.All()
+	}
+	members := volume.DropFormatted(v.Members)
+	switch {
+	case slices.ContainsFunc(members, func(m *volume.Volume) bool { return !m.HasNode() }):
+		return nil // only the settings of Apache Kafka tell which of its directories belong together
+	case verbOf(cmd) == "doctor" || verbOf(cmd) == "recover":
+		// These commands are about all nodes of a cluster.
+	case len(members) > 1 || !members[0].HasTakeoverFiles():
+		return nil // a directory further down may be a backup, so the operator must name it
+	}
+	return members
+}
+
+// resolveSettings returns the directory in Kafka's settings if they are all that was given, and a node uses it now.
+func resolveSettings(fsys vfs.FS, cmd *cobra.Command, args []string) []string {
+	file, _ := cmd.Flags().GetString("config") // the caller has looked the flag up
+	dirs, file := splitSettingsPath(fsys, args, file)
+	if len(dirs) > 0 || file == "" {
+		return args
+	}
+	for _, dir := range kafkadoctor.ListConfiguredDirs(fsys, file) {
+		if volume.Classify(fsys, dir).HasNode() {
+			_ = cmd.Flags().Set("config", file) // a string flag accepts any value
+			return []string{dir}
+		}
+	}
+	return args
+}
+
+// checkVolumes keeps a command from changing or copying one side of a mixed volume. It warns if the command sees only
+// one side of a volume on which no node starts.
+func checkVolumes(a *output.App, cmd *cobra.Command, paths []string) error {
+	if cmd.Parent().Name() == "takeover" || (verbOf(cmd) == "doctor" && len(paths) == 1) {
+		return nil // these commands describe the conflict themselves
+	}
+	for _, path := range paths {
+		v := volume.Classify(a.Host.FS, path)
+		if v.Kind == volume.Mixed && !usage.HasEffect(cmd, usage.ReadOnly) {
+			return takeover.DescribeMixed(a.Host.FS, v).Err()
+		}
+		if v.Kind == volume.Mixed || len(v.Compare().Changes) > 0 {
+			printLine(a.Err, "warning: %s has two sides that differ, and this command sees only one; %s compares them",
+				v.Path, advice.Command("doctor", v.Path).Quoted())
+		}
+	}
+	return nil
+}
+
+// isOneNode reports whether the paths are the directory of one chronik node.
+func isOneNode(fsys vfs.FS, paths []string) bool {
+	return len(paths) == 1 && volume.Classify(fsys, paths[0]).HasNode()
+}

@@ -1,0 +1,72 @@
+package takeover
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/volume"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair"
+	"chronik.dev/chronik/walinspect"
+)
+
+// A release and an undo each delete one side of a volume, and rely on the other. If that one has changed or is damaged,
+// a confirmation is not enough: the operator must accept the loss.
+
+// isAccepted reports whether the value of --accept-loss, which may be nil, covers a loss.
+func isAccepted(accepted *int64, loss int64) bool {
+	return accepted != nil && (*accepted == loss || *accepted == finding.LossUnknown)
+}
+
+// checkAccepted rejects an --accept-loss that was meant for another state of the volume.
+func checkAccepted(verb string, v *volume.Volume, accepted *int64, loss int64) error {
+	if accepted == nil || isAccepted(accepted, loss) {
+		return nil
+	}
+	return exit.Refusedf("refused: the loss is %s, not %d; nothing was changed\nnext: %s", repair.LossText(loss),
+		*accepted, advice.Command(verb, v.Path).Switch("--dry-run"))
+}
+
+func acceptLoss(verb string, v *volume.Volume, loss int64) advice.Step {
+	return advice.Command(verb, v.Path).Flag("--accept-loss", repair.LossText(loss))
+}
+
+// countAdded returns the number of offsets that Kafka has written since the takeover, or finding.LossUnknown.
+func countAdded(compared volume.Comparison) (count int64) {
+	if compared.Unknown != nil {
+		return finding.LossUnknown
+	}
+	for _, c := range compared.Changes {
+		count += c.Added.Len()
+	}
+	return count
+}
+
+// verifyKeptSide returns the first damage that may have cost records on the side that continues. isStated, which
+// may be nil, selects the findings whose loss is already counted.
+func verifyKeptSide(fsys vfs.FS, dir string, format walinspect.Format, isStated func(*finding.Finding) bool) error {
+	isRunning, _ := datadir.IsLocked(fsys, dir) // Open reports the error
+	target, err := walinspect.Open(walinspect.Options{FS: fsys, Path: dir, Format: format, Live: isRunning})
+	if err != nil {
+		return err
+	}
+	_, err = target.Verify(walinspect.Default, func(f *finding.Finding) error {
+		// Indexes and the like are rebuilt from the segments.
+		isSegment := filepath.Ext(f.File) == ".log" || len(f.Lost) > 0
+		if isSegment && f.Verdict.Rank() >= finding.Corrupt.Rank() && (isStated == nil || !isStated(f)) {
+			return fmt.Errorf("%s is damaged: %s", filepath.Join(dir, f.File), f.Headline())
+		}
+		return nil
+	})
+	return err
+}
+
+// rejectUnknownLoss returns the error for a deletion whose loss cannot be counted.
+func rejectUnknownLoss(verb string, v *volume.Volume, reason string) error {
+	return exit.Refusedf("refused: this may delete the only copy of some records: %s; nothing was changed\nnext: %s",
+		reason, acceptLoss(verb, v, finding.LossUnknown).Because("copy the directory with 'cp -a' first, and then run"))
+}
