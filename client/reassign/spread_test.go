@@ -1,6 +1,8 @@
 package reassign
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -80,5 +82,39 @@ func TestSpreadOverRacks(t *testing.T) {
 		if len(p.Replicas) != 2 || racks[p.Replicas[0]] == racks[p.Replicas[1]] {
 			t.Errorf("partition %d is on %v", p.Partition, p.Replicas)
 		}
+	}
+}
+
+// TestSpreadSharesEveryTopic checks that a large topic which sorts first does not use up the share of a new node.
+func TestSpreadSharesEveryTopic(t *testing.T) {
+	sizes := map[string]int32{"__consumer_offsets": 48, "orders": 12}
+	for i := range 8 {
+		sizes[fmt.Sprint("small", i)] = 1
+	}
+	st := stateOf(kadm.TopicDetail{Topic: "orders"})
+	for name, size := range sizes {
+		st.Topics[name] = kadm.TopicDetail{Topic: name, Partitions: kadm.PartitionDetails{}}
+		for i := range size {
+			st.Topics[name].Partitions[i] = kadm.PartitionDetail{
+				Topic: name, Partition: i, Replicas: []int32{i%3 + 1, (i+1)%3 + 1, (i+2)%3 + 1},
+			}
+		}
+	}
+	nodes := map[int32]string{1: "", 2: "", 3: "", 4: ""}
+	replicas, leaders := newTally(), newTally()
+	for _, p := range Spread(st, anyPartition, nodes, 0).Partitions {
+		if slices.Contains(p.Replicas, 4) {
+			replicas.add(p.Topic, 4, 1)
+		}
+		leaders.add(p.Topic, p.Replicas[0], 1)
+		st.Topics[p.Topic].Partitions[p.Partition] = kadm.PartitionDetail{
+			Topic: p.Topic, Partition: p.Partition, Replicas: p.Replicas,
+		}
+	}
+	if replicas.byTopic["orders"][4] != 9 || leaders.byTopic["orders"][4] != 3 || replicas.total[4] != 51 {
+		t.Errorf("node 4 gets the replicas %v, and the leaders are %v", replicas, leaders)
+	}
+	if again := Spread(st, anyPartition, nodes, 0); len(again.Partitions) != 0 {
+		t.Errorf("a second plan changes %v", again.Partitions)
 	}
 }
