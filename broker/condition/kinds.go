@@ -11,7 +11,7 @@ type Kind string
 // The kinds. Each comment says what Condition.Count counts.
 const (
 	NodeFailed          Kind = "node_failed"          // always 1
-	SeparateClusters    Kind = "separate_clusters"    // clusters among the bootstrap addresses
+	SeparateClusters    Kind = "separate_clusters"    // clusters among the bootstrap or peer addresses
 	NoQuorum            Kind = "no_quorum"            // always 1
 	NodeDiverged        Kind = "node_diverged"        // nodes whose metadata differs from that of others
 	NodeStopped         Kind = "node_stopped"         // nodes that have stopped themselves for another reason
@@ -40,6 +40,7 @@ const (
 	UnderReplicated     Kind = "under_replicated"     // partitions with a replica that is down or outside the ISR
 	NotInSync           Kind = "not_in_sync"          // replicas of the node outside the ISR
 	AddressUnreachable  Kind = "address_unreachable"  // advertised addresses of the node
+	PeersStale          Kind = "peers_stale"          // always 1
 	ReassignmentStalled Kind = "reassignment_stalled" // partitions of the cluster
 	DeletionOnHold      Kind = "deletion_on_hold"     // always 1
 	DiskLow             Kind = "disk_low"             // always 1
@@ -81,7 +82,7 @@ type kindRule struct {
 // effects. No critical problem leaves a cluster healthy.
 var kindRules = []kindRule{
 	{NodeFailed, Critical, Degraded, 0},
-	{SeparateClusters, Critical, Broken, 0},
+	{SeparateClusters, Critical, Broken, reported},
 	{NoQuorum, Critical, Degraded, reported | blocksUpdate},
 	{NodeDiverged, Critical, Broken, reported},
 	{NodeStopped, Critical, Degraded, reported},
@@ -108,6 +109,7 @@ var kindRules = []kindRule{
 	{UnderReplicated, Warning, Degraded, needsQuorum},
 	{NotInSync, Warning, Healthy, reported | needsQuorum | blocksUpdate},
 	{AddressUnreachable, Warning, Healthy, reported},
+	{PeersStale, Warning, Healthy, reported},
 	{ReassignmentStalled, Warning, Healthy, reported | needsQuorum},
 	{DeletionOnHold, Warning, Healthy, reported},
 	{BudgetFull, Warning, Degraded, reported},

@@ -37,15 +37,20 @@ var errHalted = errors.New("a recovery needs the data directory")
 
 // Control lets a Recovery see and interrupt the node. Its methods are safe for concurrent use.
 type Control struct {
-	dial host.DialFunc
+	dial    host.DialFunc
+	callers peer.Callers
 
-	mu        sync.Mutex // guards the fields below
-	halt      context.CancelCauseFunc
-	broker    *broker.Broker // nil unless it is open
-	wait      admin.StartupWait
-	waitSince time.Time // zero unless the startup waits
-	peerTLS   *peer.TLS
+	mu          sync.Mutex // guards the fields below
+	halt        context.CancelCauseFunc
+	broker      *broker.Broker // nil unless it is open
+	wait        admin.StartupWait
+	waitSince   time.Time // zero unless the startup waits
+	peerTLS     *peer.TLS
+	peerAddress string
 }
+
+// Callers returns the nodes that have called this one. They outlast a restart within the process.
+func (c *Control) Callers() *peer.Callers { return &c.callers }
 
 func (c *Control) change(apply func()) {
 	c.mu.Lock()
@@ -98,6 +103,7 @@ func (c *Control) Describe() stats.Process {
 	if wait != "" && p.State != stats.StateServing {
 		p.State, p.Reason = stats.StateWaiting, wait
 	}
+	c.change(func() { p.PeerAddress = c.peerAddress })
 	return p
 }
 

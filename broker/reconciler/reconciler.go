@@ -42,7 +42,7 @@ type Reconciler struct {
 	// that metadata from one leader and nothing to check it against, so it quarantines them instead of deleting them.
 	unassigned map[*partition.Log]bool
 	// markerNodes are the other nodes that datadir.MemberFile lists, if markerCurrent is set.
-	markerNodes   []int32
+	markerNodes   map[int32]string
 	markerCurrent bool
 	// directCreations counts the replicas whose files the reconciler has created itself since burstBegan.
 	directCreations int
@@ -110,18 +110,18 @@ func (r *Reconciler) recordUnassigned(image *metadata.Image) {
 	}
 }
 
-// updateMemberMarker writes or removes datadir.MemberFile if the set of other nodes has changed. By that file the
+// updateMemberMarker writes or removes datadir.MemberFile if the other nodes have changed. By that file the
 // offline tools recognize a member's directory even after its raft/ and wal/ are lost. A failure is retried with the
 // next image.
 func (r *Reconciler) updateMemberMarker(image *metadata.Image) {
-	others := slices.DeleteFunc(slices.Sorted(maps.Keys(image.Brokers)), func(id int32) bool { return id == r.NodeID })
-	if r.markerCurrent && slices.Equal(others, r.markerNodes) {
+	others := r.OtherNodes(image)
+	if r.markerCurrent && maps.Equal(others, r.markerNodes) {
 		return
 	}
 	var err error
 	switch {
 	case len(others) > 0:
-		err = r.Dir.SetMarker(datadir.MemberFile, datadir.Member{OtherNodes: others})
+		err = r.WriteMemberMarker(others)
 	case !r.IsClustered(): // with chronik.peers, other nodes are expected
 		err = r.Dir.ClearMarker(datadir.MemberFile)
 	}

@@ -33,6 +33,8 @@ type NodeRow struct {
 
 	Kafka   []string `json:"kafka,omitempty"`   // the configured addresses of its listeners
 	Process string   `json:"process,omitempty"` // random for each process
+	// Admin is the URL of its admin endpoint, if it has one at a fixed port.
+	Admin string `json:"admin,omitempty"`
 }
 
 // NodeRowHeaders are the titles of NodeRow.Cells.
@@ -60,6 +62,8 @@ func AnyServes(rows []NodeRow) bool {
 type Process struct {
 	State  NodeState `json:"state"`
 	Reason string    `json:"reason,omitempty"`
+	// PeerAddress is the advertised address of its peer listener.
+	PeerAddress string `json:"peer_address,omitempty"`
 	// These are set while the broker is open.
 	ClusterID    string           `json:"cluster_id,omitempty"`
 	Peers        map[int32]string `json:"peers,omitempty"` // the peer address of each registered node

@@ -96,7 +96,9 @@ func conditionSteps(all []condition.Condition) (steps []advice.Step) {
 func (st *Status) shownProblems() []condition.Condition {
 	shown := slices.DeleteFunc(slices.Clone(st.Problems), func(c condition.Condition) bool {
 		switch c.Kind {
-		case condition.SeparateClusters, condition.PartitionsOffline, condition.UnderMinISR, condition.UnderReplicated,
+		case condition.SeparateClusters:
+			return !condition.Has(st.reported, condition.SeparateClusters)
+		case condition.PartitionsOffline, condition.UnderMinISR, condition.UnderReplicated,
 			condition.ReplicaOffline, condition.ReplicaBlocked, condition.DiskIsFull, condition.ClockPaused:
 			return true
 		case condition.NoQuorum:

@@ -22,7 +22,8 @@ func (st *Status) applyRules(sv *survey) {
 	for i := range st.Nodes {
 		facts.Nodes = append(facts.Nodes, st.factsOf(&st.Nodes[i]))
 	}
-	if len(st.SeparateClusters) > 0 {
+	// A node that reports the second cluster also knows which side has records.
+	if len(st.SeparateClusters) > 0 && !condition.Has(st.reported, condition.SeparateClusters) {
 		facts.Reported = append(facts.Reported, condition.New(condition.SeparateClusters, condition.ClusterWide,
 			len(st.SeparateClusters), st.adviseSeparateClusters(), "%s", st.describeSeparateClusters()[0]))
 	}

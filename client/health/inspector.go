@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/operation"
 	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/advice"
@@ -104,7 +105,7 @@ func (in *Inspector) collectStatus(avoidDenials bool) (*Status, error) {
 	st.Throttled = in.findThrottled(st, sv, st.UnderReplicated)
 	st.SeparateClusters = <-separate
 	st.applyRules(sv)
-	if st.SeparateClusters != nil {
+	if st.SeparateClusters != nil && !condition.Has(st.reported, condition.SeparateClusters) {
 		st.add(st.adviseSeparateClusters())
 	}
 	st.advise(&sv.meta)

@@ -275,7 +275,7 @@ func (d *Diagnosis) adviseStart() {
 	}
 	slices.SortStableFunc(order, func(a, b *Node) int { return cmp.Compare(rank(a), rank(b)) })
 	for _, n := range order {
-		d.Next = append(d.Next, n.here(n.Start))
+		d.Next = append(d.Next, n.here(n.startWith(d.ListPeerAddresses())))
 	}
 	d.Notes = append(d.Notes,
 		"Start the nodes in this order, which begins with the newest metadata. Use a terminal or a service for "+
@@ -283,6 +283,16 @@ func (d *Diagnosis) adviseStart() {
 	if slices.ContainsFunc(order, func(n *Node) bool { return n.HasPlaceholder }) {
 		d.Notes = append(d.Notes, raftdump.SettingsPlaceholder+" in a command stands for the node's properties file.")
 	}
+}
+
+// ListPeerAddresses returns the registered peer addresses of the members that were examined. Need must be NeedsStart.
+func (d *Diagnosis) ListPeerAddresses() (addresses []string) {
+	for _, n := range d.members() {
+		if r := d.quorum.Image().Brokers[n.Survivor.Node]; r != nil && r.Peer != "" {
+			addresses = append(addresses, r.Peer)
+		}
+	}
+	return addresses
 }
 
 func nameNodes(ids []int32) string {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -30,6 +31,18 @@ type Node struct {
 
 	// Survivor is nil if the directory has nothing that a recovery can use yet.
 	Survivor *quorum.Survivor `json:"-"`
+
+	peers []string // chronik.peers of an empty directory, if its settings were found
+}
+
+// startWith returns Start. An empty node that is not known to list a survivor gets their peer addresses, because it
+// could otherwise bootstrap a cluster with other empty nodes.
+func (n *Node) startWith(survivors []string) advice.Step {
+	isListed := func(address string) bool { return slices.Contains(n.peers, address) }
+	if !n.IsEmpty() || n.Start.Name() != "serve" || len(survivors) == 0 || slices.ContainsFunc(survivors, isListed) {
+		return n.Start
+	}
+	return n.Start.Flag("--set", condition.PeersSetting(survivors))
 }
 
 // Local is the advice about a directory by itself. `recover collect` stores it with the survivor.
@@ -124,10 +137,11 @@ func isEmpty(fsys vfs.FS, path string) bool {
 func emptyNode(o walinspect.Options) *Node {
 	start := advice.Command("serve").Flag("--config", raftdump.SettingsPlaceholder).Flag("--data-dir", o.Path)
 	settings := config.LocateNodeFiles(o.FS, o.Path)
+	var peers []string
 	if settings != nil {
-		start = settings.ServeCommand(o.Path)
+		start, peers = settings.ServeCommand(o.Path), settings.Peers()
 	}
-	return &Node{Local: Local{StartsEmpty: true, Start: start, Diagnosis: walinspect.Diagnosis{
+	return &Node{peers: peers, Local: Local{StartsEmpty: true, Start: start, Diagnosis: walinspect.Diagnosis{
 		Target:    o.Path,
 		Kind:      walinspect.DataDir,
 		Verdict:   finding.Corrupt,

@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
+	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -38,6 +40,7 @@ type AgentOptions struct {
 	FS       vfs.FS
 	Config   *config.Config
 	Process  Process
+	Callers  *peer.Callers // of the node's peer listener
 	Logger   *slog.Logger
 	Tool     string          // the version of the binary
 	ExitCode func(error) int // of an error
@@ -62,6 +65,7 @@ type Agent struct {
 	haltedFor   string     // an attempt
 	haltedUntil time.Time
 	applyFailed string
+	clusterID   string // see findClusterID
 	job         *job
 }
 
@@ -122,6 +126,11 @@ func (a *Agent) call(ctx context.Context, r *request) (resp *response, err error
 		resp.Ends = a.opts.Process.FindSharedEnds(r.Ends)
 	case opElect:
 		a.opts.Process.ElectUnclean(ctx, r.Partitions)
+	case opAnnounce, opInvite:
+		for _, address := range r.Members {
+			a.opts.Callers.Add(peer.Caller{Address: address, IsInvitation: r.Op == opInvite})
+		}
+		return resp, nil
 	case opHalt, opExtend, opResume:
 		a.changeHalt(r)
 	case opStage:
@@ -150,6 +159,7 @@ func (a *Agent) status() *status {
 	cfg := a.opts.Config
 	s := &status{Process: a.opts.Process.Describe(), Addresses: cfg.Peers(), Staged: a.dir.readStaged()}
 	s.IsYoung = time.Since(a.created) <= firstElectionTime
+	address := s.PeerAddress
 	a.mu.Lock()
 	switch {
 	case a.haltedFor != "" || (a.isHolding && s.Staged.IsPending()):
@@ -161,15 +171,35 @@ func (a *Agent) status() *status {
 		s.HaltedFor, s.ApplyFailed = a.haltedFor, a.applyFailed
 	}
 	a.mu.Unlock()
+	s.PeerAddress = address
 	s.Row = stats.NodeRow{
 		Node: cfg.NodeID(), State: s.State, Reason: s.Reason, Raft: unknown, WAL: unknown, Damage: unknown,
-		Process: a.token,
+		Process: a.token, Admin: describeAdminEndpoint(cfg, address),
 	}
 	for _, l := range cfg.Listeners() {
 		s.Row.Kafka = append(s.Row.Kafka, l.Address())
 	}
 	describeOpenFiles(s)
 	return s
+}
+
+// describeAdminEndpoint returns stats.NodeRow.Admin. The host that the node advertises to clients replaces a wildcard,
+// because its certificate has that name.
+func describeAdminEndpoint(cfg *config.Config, peerAddress string) string {
+	host, port, err := net.SplitHostPort(cfg.AdminListener())
+	if err != nil || port == "0" {
+		return ""
+	}
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(peerAddress)
+		if advertised := cfg.Advertised(cfg.Listeners(), host); len(advertised) > 0 {
+			host = advertised[0].Host
+		}
+	}
+	if cfg.AdminTLS() != nil {
+		return "https://" + net.JoinHostPort(host, port)
+	}
+	return "http://" + net.JoinHostPort(host, port)
 }
 
 func describeStaged(staged *datadir.StagedRecovery) string {
@@ -222,6 +252,11 @@ func (a *Agent) Hold(ctx context.Context, stopCause error, report func(reason st
 	a.mu.Lock()
 	a.isHolding, a.stopCause = true, stopCause
 	a.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	var announcer sync.WaitGroup
+	announcer.Go(func() { a.keepAnnouncing(ctx) })
+	defer announcer.Wait()
+	defer cancel()
 	for !a.advance(ctx) {
 		report(a.status().Reason)
 		select {

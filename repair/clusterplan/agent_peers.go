@@ -48,17 +48,38 @@ func (a *Agent) survey(ctx context.Context, op operation, timeout time.Duration)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s := &surveyor{agent: a, op: op, seen: map[string]bool{}, failures: map[string]error{}, ids: map[string]int32{}}
+	s.clusterID = a.findClusterID()
 	s.ask(ctx, "", a.call)
-	s.follow(ctx, a.opts.Config.Peers())
+	peers := a.opts.Config.Peers()
+	s.follow(ctx, peers)
+	// A node whose broker is not open has no metadata that names the others, and its list may be out of date.
+	if len(peers) > 0 && a.opts.Process.Describe().ClusterID == "" {
+		s.follow(ctx, a.listContacts())
+	}
 	s.calls.Wait()
+	// A contact is only a hint, so its silence does not show that the cluster lacks a node.
+	maps.DeleteFunc(s.failures, func(address string, _ error) bool {
+		_, isRegistered := s.ids[address]
+		return address != "" && !isRegistered && !slices.Contains(peers, address)
+	})
 	return s.result()
+}
+
+// findClusterID returns the cluster that this node belonged to when its broker was last seen open, or "".
+func (a *Agent) findClusterID() string {
+	current := a.opts.Process.Describe().ClusterID
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clusterID = cmp.Or(current, a.clusterID)
+	return a.clusterID
 }
 
 // surveyor is the state of Agent.survey.
 type surveyor struct {
-	agent *Agent
-	op    operation
-	calls sync.WaitGroup
+	agent     *Agent
+	op        operation
+	clusterID string // empty if it is unknown
+	calls     sync.WaitGroup
 
 	mu       sync.Mutex // guards the fields below
 	seen     map[string]bool
@@ -82,6 +103,12 @@ func (s *surveyor) follow(ctx context.Context, addresses []string) {
 func (s *surveyor) ask(ctx context.Context, address string, call callFunc) {
 	s.calls.Go(func() {
 		r, err := call(ctx, &request{Op: s.op})
+		// No plan may count or change the nodes of another cluster.
+		if err == nil && r.Status != nil && address != "" && s.clusterID != "" {
+			if other := r.Status.ClusterID; other != "" && other != s.clusterID {
+				err = fmt.Errorf("a node of cluster %s runs at its address", other)
+			}
+		}
 		s.mu.Lock()
 		if err != nil || r.Status == nil {
 			s.failures[address] = cmp.Or(err, errors.New("it has sent no status"))

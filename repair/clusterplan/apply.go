@@ -83,9 +83,10 @@ func (s *survey) isSettled() bool {
 // application is one run of Cluster.Apply.
 type application struct {
 	*Cluster
-	order   Order
-	attempt string
-	report  func(change func(*Progress))
+	order     Order
+	attempt   string
+	survivors []string // see planner.survivors
+	report    func(change func(*Progress))
 }
 
 // Apply carries out a plan, or continues to. It passes each change of the progress to report.
@@ -120,6 +121,8 @@ func (c *Cluster) Apply(ctx context.Context, order Order, report func(change fun
 	if order.NoStart && !p.hasSteps() {
 		return exit.Usagef("plan %s changes no file, so --no-start has nothing to keep for an undo", p.ID)
 	}
+	a.survivors = p.survivors
+	a.invite(ctx, p)
 	goal := p.goal(a.attempt)
 	if halted := p.haltedNodes(); len(halted) > 0 {
 		if goal, err = a.stageAndCommit(ctx, p, halted); err != nil {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/exit"
@@ -168,14 +167,16 @@ func (w *serviceWait) reportResult(s *survey, decision datadir.Decision) {
 		return
 	case w.isOffline:
 		w.event("the repairs are applied")
+		if len(w.order.Lost) > 0 && len(w.survivors) > 0 {
+			w.report(func(p *Progress) { p.Next = append(p.Next, replaceStep(w.order.Lost, w.survivors).String()) })
+		}
 		return
 	}
 	w.event("the cluster serves, with %s", nameNodes(serving))
 	w.report(func(p *Progress) {
 		p.IsDeletionOnHold = slices.ContainsFunc(serving, func(n *node) bool { return n.Service.IsDeletionOnHold })
 		if len(w.order.Lost) > 0 {
-			p.Next = append(p.Next, "start "+condition.NameNodes(w.order.Lost)+" with an empty data directory; until "+
-				"then, partitions with too few replicas reject acks=all")
+			p.Next = append(p.Next, replaceStep(w.order.Lost, peerAddresses(serving)).String())
 		}
 		if n := len(w.homeless); n > 0 {
 			p.Next = append(p.Next, fmt.Sprintf("once the lost nodes are replaced, restart the %s without a replica: "+

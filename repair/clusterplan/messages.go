@@ -30,6 +30,9 @@ const (
 	opStage   operation = "stage"   // store the repair plans for Steps, and Staged
 	opDecide  operation = "decide"  // store Decision for Attempt, and carry it out
 	opElect   operation = "elect"   // make unclean elections in Partitions
+
+	opAnnounce operation = "announce" // a cluster exists at Members, so an empty node must not bootstrap
+	opInvite   operation = "invite"   // join the cluster at Members when the directory is empty
 )
 
 type request struct {
@@ -40,6 +43,7 @@ type request struct {
 	Decision   datadir.Decision        `json:"decision,omitempty"`
 	Partitions []ident.PartitionName   `json:"partitions,omitempty"`
 	Ends       []stats.LogEnd          `json:"ends,omitempty"`
+	Members    []string                `json:"members,omitempty"` // peer addresses
 	// IsUnconfirmed accompanies a Cancel that the decider has not stored, because it is lost.
 	IsUnconfirmed bool `json:"unconfirmed,omitempty"`
 }

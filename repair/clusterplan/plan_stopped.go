@@ -56,6 +56,7 @@ func (p *planner) planWithoutController(ctx context.Context) error {
 			p.askForNodes(d.NotExamined, d.Quorum().Obstacle)
 		case clusterdoctor.NeedsStart:
 			p.addIncomplete(incomplete)
+			p.survivors = d.ListPeerAddresses()
 			return p.planStartup(ctx, d, nodes)
 		default:
 			if len(p.survey.absent) > len(p.choice.Lost) {

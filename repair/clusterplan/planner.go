@@ -52,6 +52,8 @@ type planner struct {
 	tally     *lossTally
 	recovery  *quorum.Recovery // nil if the controller quorum needs none
 	elections []ident.PartitionName
+	// survivors has the registered peer addresses of the nodes that keep their data, if no node serves.
+	survivors []string
 	// keepsServing means that an active controller is left running, so that only nodes with steps are halted.
 	keepsServing bool
 	// hasNewClusterID means that no disk has the ID, so that each plan chooses another one.

@@ -2,7 +2,6 @@ package guard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,7 +15,9 @@ import (
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/tick"
 )
 
@@ -48,11 +49,14 @@ type Directory struct {
 	incidents *node.IncidentLog
 
 	cancelProbes context.CancelFunc // nil if runProbes was not started
+	marker       datadir.Member     // as of StartProbes
 	probing      sync.WaitGroup
 	wake         chan struct{} // holds a value while a member waits to be probed
 
 	rolledBack         atomic.Bool // the data directory was rolled back
 	rollbackRegistered atomic.Bool // a registration has reported the rollback
+	hasStalePeers      atomic.Bool // see arePeersStale
+	summaries          summaryCache
 	excludeOnce        sync.Once
 
 	// mu guards the remaining fields. broker.Open sets some of them without it, before the first probe.
@@ -75,6 +79,9 @@ type Directory struct {
 	differing    map[uint64]difference // the members whose metadata differed in the latest conclusive comparison
 	alarms       map[uint64]alarm      // by member; includes those that no longer apply
 	separate     []int32               // the nodes that another recovery has continued with
+	peerLogs     map[uint64]peerLog    // of the verified members, while this node starts
+
+	secondClusters []condition.Condition // see checkForeignClusters
 }
 
 // NewDirectory creates the guard. Check and StartProbes start it.
@@ -93,6 +100,7 @@ func NewDirectory(p *node.Parts, clock *Clock) *Directory {
 		requested: map[string]bool{},
 		responded: map[string]bool{},
 		differing: map[uint64]difference{},
+		peerLogs:  map[uint64]peerLog{},
 		alarms:    map[uint64]alarm{},
 	}
 }
@@ -126,6 +134,7 @@ func (g *Directory) StartProbes(ctx context.Context, handler peer.Handler) error
 	// serves another node.
 	g.liftSuspensionAfterRecovery()
 	g.beginWitnessWait()
+	g.marker = g.ReadMemberMarker()
 	if g.Suspension() == nil {
 		if err := g.probeRound(ctx, true); err != nil {
 			return err
@@ -140,6 +149,7 @@ func (g *Directory) StartProbes(ctx context.Context, handler peer.Handler) error
 	}
 	ctx, g.cancelProbes = context.WithCancel(g.life.Draining())
 	g.probing.Go(func() { g.runProbes(ctx) })
+	g.probing.Go(func() { g.runAnnouncements(ctx) })
 	return nil
 }
 
@@ -194,8 +204,13 @@ func (g *Directory) probeRound(ctx context.Context, first bool) error {
 		timeout = g.laterProbeTimeout()
 	}
 	results := g.probeWithin(ctx, timeout, g.ProbeTargets(self.Leader == 0 || mayExpire))
-	if err := errors.Join(g.checkCopy(ctx, results), g.checkForeignCluster(results, first)); err != nil {
+	if err := g.checkCopy(ctx, results); err != nil {
 		return err
+	}
+	if first { // the announcements repeat this check
+		if err := g.checkForeignClusters(ctx, results, true); err != nil {
+			return err
+		}
 	}
 	// This precedes the check for a removal, which would discard a history that the other nodes lack.
 	if err := g.checkAgreement(); err != nil {
@@ -215,6 +230,11 @@ func (g *Directory) ProbeTargets(all bool) []string {
 			targets[address] = true
 		}
 	}
+	if all && !g.life.IsReady() {
+		for _, address := range g.listUnregisteredAddresses() {
+			targets[address] = true
+		}
+	}
 	for _, r := range g.meta.Image().Brokers {
 		_, differs := g.differing[r.Member]
 		if r.NodeID != g.NodeID && r.Peer != "" && (all || differs || !g.verified[r.Member]) {
@@ -222,6 +242,23 @@ func (g *Directory) ProbeTargets(all bool) []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(targets))
+}
+
+// listUnregisteredAddresses returns addresses of the cluster that the metadata may lack. Restored metadata does not
+// know the nodes that have joined since, and metadata that a recovery has rebuilt knows no address.
+func (g *Directory) listUnregisteredAddresses() (addresses []string) {
+	for _, caller := range g.listRecentCallers() {
+		if caller.ClusterID == g.ClusterID() {
+			addresses = append(addresses, caller.Address)
+		}
+	}
+	for _, id := range g.marker.OtherNodes {
+		r, address := g.meta.Image().Brokers[id], g.marker.Addresses[id]
+		if address != "" && (r == nil || r.Peer == "") {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses
 }
 
 // ProbeAll probes addresses concurrently. Each response takes effect when it arrives. The results do not include this
@@ -286,6 +323,7 @@ func (g *Directory) VerifyResponse(r ProbeResult) {
 		}
 		g.verified[r.Node.Member] = true
 	}
+	g.recordPeerLogLocked(r)
 	// An address whose node is not in the quorum yet stays due, so later rounds probe it again.
 	g.responded[r.Address] = node.IsQuorumMember(g.meta.Raft().Status().ConfState, r.Node.Member)
 }

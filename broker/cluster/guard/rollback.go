@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -117,7 +118,7 @@ func (g *Directory) awaitRejoinOrResume(ctx context.Context) error {
 	defer g.EndWait()
 	for {
 		results := g.ProbeAll(ctx, g.ProbeTargets(true))
-		err := errors.Join(g.checkCopy(ctx, results), g.checkForeignCluster(results, false), g.life.Err())
+		err := errors.Join(g.checkCopy(ctx, results), g.checkForeignClusters(ctx, results, false), g.life.Err())
 		if err != nil {
 			return err
 		}
@@ -174,13 +175,8 @@ func (g *Directory) AwaitOtherLeader(ctx context.Context, cause error) error {
 		node.StartMajorityStep)
 	defer g.EndWait()
 	for {
-		for _, address := range g.Static.Peers() {
-			probeCtx, cancel := context.WithTimeout(ctx, ProbeTimeout)
-			node, r, err := g.Network.Probe(probeCtx, address, &peerpb.BeatRequest{NodeId: g.NodeID})
-			cancel()
-			if err == nil && node.ID != g.NodeID && r.GetLeader() != 0 {
-				return nil
-			}
+		if g.isLeaderKnown(ctx, g.ContactAddresses()) {
+			return nil
 		}
 		g.incidents.WarnOnce("this node keeps its damaged Raft state until the other nodes have elected a controller",
 			cause.Error(), node.StartMajorityStep)
@@ -190,6 +186,22 @@ func (g *Directory) AwaitOtherLeader(ctx context.Context, cause error) error {
 		case <-time.After(leaderPollInterval):
 		}
 	}
+}
+
+// isLeaderKnown reports whether another node at one of the addresses has a leader.
+func (g *Directory) isLeaderKnown(ctx context.Context, addresses []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
+	defer cancel()
+	hasLeader := make([]bool, len(addresses))
+	var probes sync.WaitGroup
+	for i, address := range addresses {
+		probes.Go(func() {
+			other, r, err := g.Network.Probe(ctx, address, &peerpb.BeatRequest{NodeId: g.NodeID})
+			hasLeader[i] = err == nil && other.ID != g.NodeID && r.GetLeader() != 0
+		})
+	}
+	probes.Wait()
+	return slices.Contains(hasLeader, true)
 }
 
 // majorityRestored says why a suspended member resumes.
@@ -246,13 +258,16 @@ func mayResume(self consensus.Status, lostIndex uint64, results []ProbeResult) (
 }
 
 // AllowsElectionMessage reports whether a message may reach Raft. A member that has resumed helps no log to win that is
-// less complete than the best one, including its own.
+// less complete than the best one, including its own. Neither does a starting member; see newer_logs.go.
 func (g *Directory) AllowsElectionMessage(m *raftpb.Message) bool {
 	var candidate raftLogEnd
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgVote:
 		candidate = raftLogEnd{m.GetLogTerm(), m.GetIndex()}
 	case raftpb.MsgPreVoteResp, raftpb.MsgVoteResp:
+		if m.GetReject() {
+			return true // it helps no candidate, and may bring a higher term
+		}
 		// A vote response is addressed to this member, so the candidate's log is its own.
 		self := g.meta.Raft().Status()
 		candidate = raftLogEnd{self.LastTerm, self.LastIndex}
@@ -261,7 +276,10 @@ func (g *Directory) AllowsElectionMessage(m *raftpb.Message) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return candidate.compare(g.bestLog) >= 0
+	isOutranked := slices.ContainsFunc(g.listPeerLogsLocked(), func(l peerLog) bool {
+		return l.outranks(candidate, time.Now())
+	})
+	return candidate.compare(g.bestLog) >= 0 && !isOutranked
 }
 
 // CheckRecoveredWAL records where the recovered WAL ends, and compares that with what other nodes and the previous

@@ -39,6 +39,9 @@ func (h *Heartbeater) DescribeWait() (what, next string) {
 	if diverged := h.guard.DivergenceConditions(); len(diverged) > 0 {
 		return what + ": " + diverged[0].Text, diverged[0].Next.String()
 	}
+	if newer := h.guard.ListNewerNodes(); len(newer) > 0 {
+		what += " with the newer metadata of " + condition.NameNodes(newer)
+	}
 	if len(silent) == 0 {
 		return what, h.ReachabilityStep() + "; " + condition.DiagnoseClusterStep.String()
 	}

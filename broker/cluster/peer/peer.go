@@ -14,7 +14,7 @@
 //   - A snapshot is delivered completely or not at all.
 //   - The exit of another process is reported at once (OnDisconnect). A timeout is not mistaken for it.
 //   - Responses from other nodes are validated before they are returned, except for the fields of Identity that are
-//     only compared: ProcessToken and PeersDigest.
+//     only compared: ProcessToken, PeersDigest and Cluster.
 //   - Clients that have not completed the handshake use limited resources: 64 KiB per message, 16 concurrent calls per
 //     connection, and 256 connections, of which 64 may come from one host. A connection is closed if it sends nothing
 //     for the first 5 s, makes no call for 5 minutes, or does not respond to a ping. Members have higher limits.
@@ -76,6 +76,10 @@ type Identity struct {
 	// directory. It is empty from older versions.
 	ProcessToken string
 	PeersDigest  string // equal on nodes with the same chronik.peers; empty from older versions
+
+	// The server adds these to each response. Older versions send neither.
+	Caller  string          // unless Bootstrapped: the address of its latest Caller, if any
+	Cluster *ClusterSummary // if Bootstrapped
 }
 
 // String returns a description such as "node 1 of cluster X (directory Y)".
@@ -104,7 +108,10 @@ func parseIdentity(r *peerpb.IdentifyResponse) (Identity, error) {
 		return Identity{}, fmt.Errorf("member id is 0")
 	case !isPrintable(id.Version):
 		return Identity{}, fmt.Errorf("version %.40q is too long or not printable", id.Version)
+	case !isPrintable(r.GetCaller()):
+		return Identity{}, fmt.Errorf("caller %.40q is too long or not printable", r.GetCaller())
 	}
+	id.Caller, id.Cluster = r.GetCaller(), decodeClusterSummary(r.GetCluster())
 	id.DirectoryID, id.ProcessToken, id.PeersDigest = [16]byte(directory), r.GetProcess(), r.GetPeersDigest()
 	return id, nil
 }
@@ -127,6 +134,9 @@ type Server struct {
 	Logger *slog.Logger // logs rejected connections
 	// Operator answers CallOperator. If it is nil, such calls are rejected. Set it before Serve.
 	Operator OperatorHandler
+	// Callers records the nodes whose handshakes meet the TLS requirement, even if they are then rejected. It may be
+	// replaced before Serve.
+	Callers *Callers
 
 	grpc       *grpc.Server     // accepts all connections, and serves Identify
 	memberRPC  *grpc.Server     // serves RPCs after the peer handshake
@@ -134,6 +144,7 @@ type Server struct {
 	streams    sync.WaitGroup
 	open       connTracker
 	rejections rejectionLimiter
+	summarize  atomic.Pointer[func() *ClusterSummary]
 	id         atomic.Pointer[Identity]     // nil while the node is starting
 	handler    atomic.Pointer[boundHandler] // nil while the node is starting
 }
@@ -141,7 +152,7 @@ type Server struct {
 // New returns a Server. Until SetIdentity is called, Identify fails with an error that says that the node is starting.
 // Handshakes fail likewise until SetHandler is called.
 func New() *Server {
-	s := &Server{callConns: newHandoffListener(), Logger: slog.New(slog.DiscardHandler)}
+	s := &Server{callConns: newHandoffListener(), Logger: slog.New(slog.DiscardHandler), Callers: &Callers{}}
 	s.open.all, s.open.hosts.MaxPerHost = map[net.Conn]func(){}, maxConnections/4
 	options := func(maxSize int, extra ...grpc.ServerOption) []grpc.ServerOption {
 		return append(extra, grpc.MaxRecvMsgSize(maxSize), grpc.MaxSendMsgSize(maxSize),
@@ -214,7 +225,7 @@ func (s *Server) Identify(ctx context.Context, _ *peerpb.IdentifyRequest) (*peer
 	if id == nil {
 		return nil, status.Error(codes.Unavailable, "a chronik node is starting there")
 	}
-	return &peerpb.IdentifyResponse{
+	response := &peerpb.IdentifyResponse{
 		NodeId:      id.NodeID,
 		ClusterId:   id.ClusterID,
 		DirectoryId: hex.EncodeToString(id.DirectoryID[:]),
@@ -223,5 +234,12 @@ func (s *Server) Identify(ctx context.Context, _ *peerpb.IdentifyRequest) (*peer
 		Version:     id.Version,
 		Process:     id.ProcessToken,
 		PeersDigest: id.PeersDigest,
-	}, nil
+	}
+	if summarize := s.summarize.Load(); summarize != nil && id.Bootstrapped {
+		response.Cluster = (*summarize)().encode()
+	}
+	if callers := s.Callers.Addresses(); len(callers) > 0 && !id.Bootstrapped {
+		response.Caller = callers[0]
+	}
+	return response, nil
 }

@@ -35,3 +35,13 @@ func (n *Network) Probe(
 	}
 	return node, response, nil
 }
+
+// Announce performs only the handshake with the node at address, which makes this node one of its Callers. If the node
+// rejects the handshake, the error is a *RejectedError.
+func (n *Network) Announce(ctx context.Context, address string) (Node, error) {
+	c, node, err := n.dial(ctx, address, 0, peerpb.Purpose_CALLS)
+	if err == nil {
+		_ = c.Close() // only the handshake was sent
+	}
+	return node, err
+}

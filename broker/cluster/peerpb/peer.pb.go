@@ -14,12 +14,11 @@
 package peerpb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -133,6 +132,8 @@ type IdentifyResponse struct {
 	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                            // chronik version; may be empty
 	Process       string                 `protobuf:"bytes,7,opt,name=process,proto3" json:"process,omitempty"`                            // random for each process; distinguishes a copied data directory from the original
 	PeersDigest   string                 `protobuf:"bytes,8,opt,name=peers_digest,json=peersDigest,proto3" json:"peers_digest,omitempty"` // equal on nodes with the same chronik.peers
+	Caller        string                 `protobuf:"bytes,9,opt,name=caller,proto3" json:"caller,omitempty"`                              // unless founded: the peer address of a member that it has heard from, if any
+	Cluster       *ClusterSummary        `protobuf:"bytes,10,opt,name=cluster,proto3" json:"cluster,omitempty"`                           // if founded; absent from a release without it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +224,81 @@ func (x *IdentifyResponse) GetPeersDigest() string {
 	return ""
 }
 
+func (x *IdentifyResponse) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *IdentifyResponse) GetCluster() *ClusterSummary {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// ClusterSummary is what a member says about its cluster to a node that does not belong to it.
+type ClusterSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []*Node                `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`    // node_id and address of the registered nodes and of the lost ones; none without metadata
+	Topics        uint32                 `protobuf:"varint,2,opt,name=topics,proto3" json:"topics,omitempty"` // including hidden topics, and excluding internal ones
+	Ready         bool                   `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`   // the member has finished its startup
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterSummary) Reset() {
+	*x = ClusterSummary{}
+	mi := &file_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterSummary) ProtoMessage() {}
+
+func (x *ClusterSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterSummary.ProtoReflect.Descriptor instead.
+func (*ClusterSummary) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ClusterSummary) GetNodes() []*Node {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *ClusterSummary) GetTopics() uint32 {
+	if x != nil {
+		return x.Topics
+	}
+	return 0
+}
+
+func (x *ClusterSummary) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
 // Node is a node's identity and address.
 type Node struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -240,7 +316,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +328,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +341,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{2}
+	return file_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Node) GetNodeId() int32 {
@@ -336,7 +412,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -348,7 +424,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -361,7 +437,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{3}
+	return file_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Recovery) GetEpoch() uint32 {
@@ -390,7 +466,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +478,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +491,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{4}
+	return file_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Hello) GetFrom() *Node {
@@ -451,7 +527,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +539,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +552,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{5}
+	return file_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Welcome) GetNode() *Node {
@@ -512,7 +588,7 @@ type SnapshotHead struct {
 
 func (x *SnapshotHead) Reset() {
 	*x = SnapshotHead{}
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +600,7 @@ func (x *SnapshotHead) String() string {
 func (*SnapshotHead) ProtoMessage() {}
 
 func (x *SnapshotHead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +613,7 @@ func (x *SnapshotHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHead.ProtoReflect.Descriptor instead.
 func (*SnapshotHead) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{6}
+	return file_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SnapshotHead) GetMessage() []byte {
@@ -571,7 +647,7 @@ type SnapshotReceipt struct {
 
 func (x *SnapshotReceipt) Reset() {
 	*x = SnapshotReceipt{}
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +659,7 @@ func (x *SnapshotReceipt) String() string {
 func (*SnapshotReceipt) ProtoMessage() {}
 
 func (x *SnapshotReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +672,7 @@ func (x *SnapshotReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReceipt.ProtoReflect.Descriptor instead.
 func (*SnapshotReceipt) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{7}
+	return file_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SnapshotReceipt) GetRefusal() string {
@@ -617,7 +693,7 @@ type ProposeRequest struct {
 
 func (x *ProposeRequest) Reset() {
 	*x = ProposeRequest{}
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +705,7 @@ func (x *ProposeRequest) String() string {
 func (*ProposeRequest) ProtoMessage() {}
 
 func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +718,7 @@ func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeRequest.ProtoReflect.Descriptor instead.
 func (*ProposeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{8}
+	return file_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ProposeRequest) GetCommand() []byte {
@@ -671,7 +747,7 @@ type Precondition struct {
 
 func (x *Precondition) Reset() {
 	*x = Precondition{}
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +759,7 @@ func (x *Precondition) String() string {
 func (*Precondition) ProtoMessage() {}
 
 func (x *Precondition) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +772,7 @@ func (x *Precondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Precondition.ProtoReflect.Descriptor instead.
 func (*Precondition) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{9}
+	return file_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Precondition) GetSince() uint64 {
@@ -732,7 +808,7 @@ type ProposeResponse struct {
 
 func (x *ProposeResponse) Reset() {
 	*x = ProposeResponse{}
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +820,7 @@ func (x *ProposeResponse) String() string {
 func (*ProposeResponse) ProtoMessage() {}
 
 func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +833,7 @@ func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeResponse.ProtoReflect.Descriptor instead.
 func (*ProposeResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{10}
+	return file_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ProposeResponse) GetOutcome() []byte {
@@ -791,7 +867,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +879,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +892,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{11}
+	return file_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -839,7 +915,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +927,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +940,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{12}
+	return file_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JoinResponse) GetClusterId() string {
@@ -917,7 +993,7 @@ type BeatRequest struct {
 
 func (x *BeatRequest) Reset() {
 	*x = BeatRequest{}
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1005,7 @@ func (x *BeatRequest) String() string {
 func (*BeatRequest) ProtoMessage() {}
 
 func (x *BeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1018,7 @@ func (x *BeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeatRequest.ProtoReflect.Descriptor instead.
 func (*BeatRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{13}
+	return file_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BeatRequest) GetNodeId() int32 {
@@ -1051,7 +1127,7 @@ type Speed struct {
 
 func (x *Speed) Reset() {
 	*x = Speed{}
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1139,7 @@ func (x *Speed) String() string {
 func (*Speed) ProtoMessage() {}
 
 func (x *Speed) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1152,7 @@ func (x *Speed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Speed.ProtoReflect.Descriptor instead.
 func (*Speed) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{14}
+	return file_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Speed) GetDisk() *Latency {
@@ -1132,7 +1208,7 @@ type Latency struct {
 
 func (x *Latency) Reset() {
 	*x = Latency{}
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1220,7 @@ func (x *Latency) String() string {
 func (*Latency) ProtoMessage() {}
 
 func (x *Latency) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1233,7 @@ func (x *Latency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Latency.ProtoReflect.Descriptor instead.
 func (*Latency) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{15}
+	return file_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Latency) GetLeastUs() uint64 {
@@ -1186,7 +1262,7 @@ type Stall struct {
 
 func (x *Stall) Reset() {
 	*x = Stall{}
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1274,7 @@ func (x *Stall) String() string {
 func (*Stall) ProtoMessage() {}
 
 func (x *Stall) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1287,7 @@ func (x *Stall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stall.ProtoReflect.Descriptor instead.
 func (*Stall) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{16}
+	return file_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Stall) GetOperation() string {
@@ -1246,7 +1322,7 @@ type PeerLatency struct {
 
 func (x *PeerLatency) Reset() {
 	*x = PeerLatency{}
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1334,7 @@ func (x *PeerLatency) String() string {
 func (*PeerLatency) ProtoMessage() {}
 
 func (x *PeerLatency) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1347,7 @@ func (x *PeerLatency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerLatency.ProtoReflect.Descriptor instead.
 func (*PeerLatency) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{17}
+	return file_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PeerLatency) GetNodeId() int32 {
@@ -1299,7 +1375,7 @@ type Unserved struct {
 
 func (x *Unserved) Reset() {
 	*x = Unserved{}
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1387,7 @@ func (x *Unserved) String() string {
 func (*Unserved) ProtoMessage() {}
 
 func (x *Unserved) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1400,7 @@ func (x *Unserved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unserved.ProtoReflect.Descriptor instead.
 func (*Unserved) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{18}
+	return file_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Unserved) GetTopicIds() []byte {
@@ -1353,7 +1429,7 @@ type ComparisonRequest struct {
 
 func (x *ComparisonRequest) Reset() {
 	*x = ComparisonRequest{}
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1441,7 @@ func (x *ComparisonRequest) String() string {
 func (*ComparisonRequest) ProtoMessage() {}
 
 func (x *ComparisonRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1454,7 @@ func (x *ComparisonRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonRequest.ProtoReflect.Descriptor instead.
 func (*ComparisonRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{19}
+	return file_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ComparisonRequest) GetEncoding() uint32 {
@@ -1417,7 +1493,7 @@ type ComparisonResponse struct {
 
 func (x *ComparisonResponse) Reset() {
 	*x = ComparisonResponse{}
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1505,7 @@ func (x *ComparisonResponse) String() string {
 func (*ComparisonResponse) ProtoMessage() {}
 
 func (x *ComparisonResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1518,7 @@ func (x *ComparisonResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonResponse.ProtoReflect.Descriptor instead.
 func (*ComparisonResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{20}
+	return file_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ComparisonResponse) GetHashIndex() uint64 {
@@ -1485,7 +1561,7 @@ type Stop struct {
 
 func (x *Stop) Reset() {
 	*x = Stop{}
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1573,7 @@ func (x *Stop) String() string {
 func (*Stop) ProtoMessage() {}
 
 func (x *Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1586,7 @@ func (x *Stop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stop.ProtoReflect.Descriptor instead.
 func (*Stop) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{21}
+	return file_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Stop) GetReason() string {
@@ -1559,7 +1635,7 @@ type BeatResponse struct {
 
 func (x *BeatResponse) Reset() {
 	*x = BeatResponse{}
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1571,7 +1647,7 @@ func (x *BeatResponse) String() string {
 func (*BeatResponse) ProtoMessage() {}
 
 func (x *BeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1584,7 +1660,7 @@ func (x *BeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeatResponse.ProtoReflect.Descriptor instead.
 func (*BeatResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{22}
+	return file_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BeatResponse) GetLeaseMs() uint32 {
@@ -1696,7 +1772,7 @@ type TopicPartitions struct {
 
 func (x *TopicPartitions) Reset() {
 	*x = TopicPartitions{}
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +1784,7 @@ func (x *TopicPartitions) String() string {
 func (*TopicPartitions) ProtoMessage() {}
 
 func (x *TopicPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +1797,7 @@ func (x *TopicPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicPartitions.ProtoReflect.Descriptor instead.
 func (*TopicPartitions) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{23}
+	return file_peer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TopicPartitions) GetTopic() string {
@@ -1756,7 +1832,7 @@ type EnlistRequest struct {
 
 func (x *EnlistRequest) Reset() {
 	*x = EnlistRequest{}
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1844,7 @@ func (x *EnlistRequest) String() string {
 func (*EnlistRequest) ProtoMessage() {}
 
 func (x *EnlistRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1857,7 @@ func (x *EnlistRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistRequest.ProtoReflect.Descriptor instead.
 func (*EnlistRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{24}
+	return file_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *EnlistRequest) GetTransactionalId() string {
@@ -1829,7 +1905,7 @@ type EnlistResponse struct {
 
 func (x *EnlistResponse) Reset() {
 	*x = EnlistResponse{}
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1917,7 @@ func (x *EnlistResponse) String() string {
 func (*EnlistResponse) ProtoMessage() {}
 
 func (x *EnlistResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1930,7 @@ func (x *EnlistResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistResponse.ProtoReflect.Descriptor instead.
 func (*EnlistResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{25}
+	return file_peer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EnlistResponse) GetCode() int32 {
@@ -1874,7 +1950,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +1962,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +1975,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{26}
+	return file_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MarkRequest) GetMarks() []*Mark {
@@ -1925,7 +2001,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +2013,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2026,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{27}
+	return file_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Mark) GetProducerId() int64 {
@@ -2012,7 +2088,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2100,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2113,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{28}
+	return file_peer_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MarkResponse) GetCodes() []int32 {
@@ -2057,7 +2133,7 @@ type BacklogsRequest struct {
 
 func (x *BacklogsRequest) Reset() {
 	*x = BacklogsRequest{}
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2145,7 @@ func (x *BacklogsRequest) String() string {
 func (*BacklogsRequest) ProtoMessage() {}
 
 func (x *BacklogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2158,7 @@ func (x *BacklogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogsRequest.ProtoReflect.Descriptor instead.
 func (*BacklogsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{29}
+	return file_peer_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BacklogsRequest) GetPositions() []*Position {
@@ -2100,7 +2176,7 @@ type LeadersRequest struct {
 
 func (x *LeadersRequest) Reset() {
 	*x = LeadersRequest{}
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2188,7 @@ func (x *LeadersRequest) String() string {
 func (*LeadersRequest) ProtoMessage() {}
 
 func (x *LeadersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2201,7 @@ func (x *LeadersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeadersRequest.ProtoReflect.Descriptor instead.
 func (*LeadersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{30}
+	return file_peer_proto_rawDescGZIP(), []int{31}
 }
 
 type LeadersResponse struct {
@@ -2138,7 +2214,7 @@ type LeadersResponse struct {
 
 func (x *LeadersResponse) Reset() {
 	*x = LeadersResponse{}
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2150,7 +2226,7 @@ func (x *LeadersResponse) String() string {
 func (*LeadersResponse) ProtoMessage() {}
 
 func (x *LeadersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2163,7 +2239,7 @@ func (x *LeadersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeadersResponse.ProtoReflect.Descriptor instead.
 func (*LeadersResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31}
+	return file_peer_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LeadersResponse) GetIndex() uint64 {
@@ -2192,7 +2268,7 @@ type TopicLeaders struct {
 
 func (x *TopicLeaders) Reset() {
 	*x = TopicLeaders{}
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2204,7 +2280,7 @@ func (x *TopicLeaders) String() string {
 func (*TopicLeaders) ProtoMessage() {}
 
 func (x *TopicLeaders) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2217,7 +2293,7 @@ func (x *TopicLeaders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicLeaders.ProtoReflect.Descriptor instead.
 func (*TopicLeaders) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{32}
+	return file_peer_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TopicLeaders) GetTopicId() []byte {
@@ -2253,7 +2329,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2341,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2354,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{33}
+	return file_peer_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Position) GetTopic() string {
@@ -2312,7 +2388,7 @@ type BacklogsResponse struct {
 
 func (x *BacklogsResponse) Reset() {
 	*x = BacklogsResponse{}
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2400,7 @@ func (x *BacklogsResponse) String() string {
 func (*BacklogsResponse) ProtoMessage() {}
 
 func (x *BacklogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2413,7 @@ func (x *BacklogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogsResponse.ProtoReflect.Descriptor instead.
 func (*BacklogsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{34}
+	return file_peer_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BacklogsResponse) GetBacklogs() []*Backlog {
@@ -2364,7 +2440,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2376,7 +2452,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2389,7 +2465,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{35}
+	return file_peer_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Backlog) GetServed() bool {
@@ -2460,7 +2536,7 @@ type ShareRequest struct {
 
 func (x *ShareRequest) Reset() {
 	*x = ShareRequest{}
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2548,7 @@ func (x *ShareRequest) String() string {
 func (*ShareRequest) ProtoMessage() {}
 
 func (x *ShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2561,7 @@ func (x *ShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRequest.ProtoReflect.Descriptor instead.
 func (*ShareRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{36}
+	return file_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShareRequest) GetOperation() int32 {
@@ -2520,7 +2596,7 @@ type ShareResponse struct {
 
 func (x *ShareResponse) Reset() {
 	*x = ShareResponse{}
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2532,7 +2608,7 @@ func (x *ShareResponse) String() string {
 func (*ShareResponse) ProtoMessage() {}
 
 func (x *ShareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2545,7 +2621,7 @@ func (x *ShareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareResponse.ProtoReflect.Descriptor instead.
 func (*ShareResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{37}
+	return file_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShareResponse) GetCode() int32 {
@@ -2572,7 +2648,7 @@ type ArchiveMessage struct {
 
 func (x *ArchiveMessage) Reset() {
 	*x = ArchiveMessage{}
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2660,7 @@ func (x *ArchiveMessage) String() string {
 func (*ArchiveMessage) ProtoMessage() {}
 
 func (x *ArchiveMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2673,7 @@ func (x *ArchiveMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveMessage.ProtoReflect.Descriptor instead.
 func (*ArchiveMessage) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{38}
+	return file_peer_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ArchiveMessage) GetEncoded() []byte {
@@ -2617,7 +2693,7 @@ type MirrorMessage struct {
 
 func (x *MirrorMessage) Reset() {
 	*x = MirrorMessage{}
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2705,7 @@ func (x *MirrorMessage) String() string {
 func (*MirrorMessage) ProtoMessage() {}
 
 func (x *MirrorMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2718,7 @@ func (x *MirrorMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMessage.ProtoReflect.Descriptor instead.
 func (*MirrorMessage) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{39}
+	return file_peer_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MirrorMessage) GetEncoded() []byte {
@@ -2658,7 +2734,7 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"peer.proto\x12\x0fchronik.peer.v1\"\x11\n" +
-	"\x0fIdentifyRequest\"\xfb\x01\n" +
+	"\x0fIdentifyRequest\"\xce\x02\n" +
 	"\x10IdentifyResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -2668,7 +2744,14 @@ const file_peer_proto_rawDesc = "" +
 	"\afounded\x18\x05 \x01(\bR\afounded\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12\x18\n" +
 	"\aprocess\x18\a \x01(\tR\aprocess\x12!\n" +
-	"\fpeers_digest\x18\b \x01(\tR\vpeersDigest\"\x83\x02\n" +
+	"\fpeers_digest\x18\b \x01(\tR\vpeersDigest\x12\x16\n" +
+	"\x06caller\x18\t \x01(\tR\x06caller\x129\n" +
+	"\acluster\x18\n" +
+	" \x01(\v2\x1f.chronik.peer.v1.ClusterSummaryR\acluster\"k\n" +
+	"\x0eClusterSummary\x12+\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x15.chronik.peer.v1.NodeR\x05nodes\x12\x16\n" +
+	"\x06topics\x18\x02 \x01(\rR\x06topics\x12\x14\n" +
+	"\x05ready\x18\x03 \x01(\bR\x05ready\"\x83\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12!\n" +
@@ -2903,99 +2986,102 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_peer_proto_goTypes = []any{
 	(Purpose)(0),               // 0: chronik.peer.v1.Purpose
 	(*IdentifyRequest)(nil),    // 1: chronik.peer.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),   // 2: chronik.peer.v1.IdentifyResponse
-	(*Node)(nil),               // 3: chronik.peer.v1.Node
-	(*Recovery)(nil),           // 4: chronik.peer.v1.Recovery
-	(*Hello)(nil),              // 5: chronik.peer.v1.Hello
-	(*Welcome)(nil),            // 6: chronik.peer.v1.Welcome
-	(*SnapshotHead)(nil),       // 7: chronik.peer.v1.SnapshotHead
-	(*SnapshotReceipt)(nil),    // 8: chronik.peer.v1.SnapshotReceipt
-	(*ProposeRequest)(nil),     // 9: chronik.peer.v1.ProposeRequest
-	(*Precondition)(nil),       // 10: chronik.peer.v1.Precondition
-	(*ProposeResponse)(nil),    // 11: chronik.peer.v1.ProposeResponse
-	(*JoinRequest)(nil),        // 12: chronik.peer.v1.JoinRequest
-	(*JoinResponse)(nil),       // 13: chronik.peer.v1.JoinResponse
-	(*BeatRequest)(nil),        // 14: chronik.peer.v1.BeatRequest
-	(*Speed)(nil),              // 15: chronik.peer.v1.Speed
-	(*Latency)(nil),            // 16: chronik.peer.v1.Latency
-	(*Stall)(nil),              // 17: chronik.peer.v1.Stall
-	(*PeerLatency)(nil),        // 18: chronik.peer.v1.PeerLatency
-	(*Unserved)(nil),           // 19: chronik.peer.v1.Unserved
-	(*ComparisonRequest)(nil),  // 20: chronik.peer.v1.ComparisonRequest
-	(*ComparisonResponse)(nil), // 21: chronik.peer.v1.ComparisonResponse
-	(*Stop)(nil),               // 22: chronik.peer.v1.Stop
-	(*BeatResponse)(nil),       // 23: chronik.peer.v1.BeatResponse
-	(*TopicPartitions)(nil),    // 24: chronik.peer.v1.TopicPartitions
-	(*EnlistRequest)(nil),      // 25: chronik.peer.v1.EnlistRequest
-	(*EnlistResponse)(nil),     // 26: chronik.peer.v1.EnlistResponse
-	(*MarkRequest)(nil),        // 27: chronik.peer.v1.MarkRequest
-	(*Mark)(nil),               // 28: chronik.peer.v1.Mark
-	(*MarkResponse)(nil),       // 29: chronik.peer.v1.MarkResponse
-	(*BacklogsRequest)(nil),    // 30: chronik.peer.v1.BacklogsRequest
-	(*LeadersRequest)(nil),     // 31: chronik.peer.v1.LeadersRequest
-	(*LeadersResponse)(nil),    // 32: chronik.peer.v1.LeadersResponse
-	(*TopicLeaders)(nil),       // 33: chronik.peer.v1.TopicLeaders
-	(*Position)(nil),           // 34: chronik.peer.v1.Position
-	(*BacklogsResponse)(nil),   // 35: chronik.peer.v1.BacklogsResponse
-	(*Backlog)(nil),            // 36: chronik.peer.v1.Backlog
-	(*ShareRequest)(nil),       // 37: chronik.peer.v1.ShareRequest
-	(*ShareResponse)(nil),      // 38: chronik.peer.v1.ShareResponse
-	(*ArchiveMessage)(nil),     // 39: chronik.peer.v1.ArchiveMessage
-	(*MirrorMessage)(nil),      // 40: chronik.peer.v1.MirrorMessage
+	(*ClusterSummary)(nil),     // 3: chronik.peer.v1.ClusterSummary
+	(*Node)(nil),               // 4: chronik.peer.v1.Node
+	(*Recovery)(nil),           // 5: chronik.peer.v1.Recovery
+	(*Hello)(nil),              // 6: chronik.peer.v1.Hello
+	(*Welcome)(nil),            // 7: chronik.peer.v1.Welcome
+	(*SnapshotHead)(nil),       // 8: chronik.peer.v1.SnapshotHead
+	(*SnapshotReceipt)(nil),    // 9: chronik.peer.v1.SnapshotReceipt
+	(*ProposeRequest)(nil),     // 10: chronik.peer.v1.ProposeRequest
+	(*Precondition)(nil),       // 11: chronik.peer.v1.Precondition
+	(*ProposeResponse)(nil),    // 12: chronik.peer.v1.ProposeResponse
+	(*JoinRequest)(nil),        // 13: chronik.peer.v1.JoinRequest
+	(*JoinResponse)(nil),       // 14: chronik.peer.v1.JoinResponse
+	(*BeatRequest)(nil),        // 15: chronik.peer.v1.BeatRequest
+	(*Speed)(nil),              // 16: chronik.peer.v1.Speed
+	(*Latency)(nil),            // 17: chronik.peer.v1.Latency
+	(*Stall)(nil),              // 18: chronik.peer.v1.Stall
+	(*PeerLatency)(nil),        // 19: chronik.peer.v1.PeerLatency
+	(*Unserved)(nil),           // 20: chronik.peer.v1.Unserved
+	(*ComparisonRequest)(nil),  // 21: chronik.peer.v1.ComparisonRequest
+	(*ComparisonResponse)(nil), // 22: chronik.peer.v1.ComparisonResponse
+	(*Stop)(nil),               // 23: chronik.peer.v1.Stop
+	(*BeatResponse)(nil),       // 24: chronik.peer.v1.BeatResponse
+	(*TopicPartitions)(nil),    // 25: chronik.peer.v1.TopicPartitions
+	(*EnlistRequest)(nil),      // 26: chronik.peer.v1.EnlistRequest
+	(*EnlistResponse)(nil),     // 27: chronik.peer.v1.EnlistResponse
+	(*MarkRequest)(nil),        // 28: chronik.peer.v1.MarkRequest
+	(*Mark)(nil),               // 29: chronik.peer.v1.Mark
+	(*MarkResponse)(nil),       // 30: chronik.peer.v1.MarkResponse
+	(*BacklogsRequest)(nil),    // 31: chronik.peer.v1.BacklogsRequest
+	(*LeadersRequest)(nil),     // 32: chronik.peer.v1.LeadersRequest
+	(*LeadersResponse)(nil),    // 33: chronik.peer.v1.LeadersResponse
+	(*TopicLeaders)(nil),       // 34: chronik.peer.v1.TopicLeaders
+	(*Position)(nil),           // 35: chronik.peer.v1.Position
+	(*BacklogsResponse)(nil),   // 36: chronik.peer.v1.BacklogsResponse
+	(*Backlog)(nil),            // 37: chronik.peer.v1.Backlog
+	(*ShareRequest)(nil),       // 38: chronik.peer.v1.ShareRequest
+	(*ShareResponse)(nil),      // 39: chronik.peer.v1.ShareResponse
+	(*ArchiveMessage)(nil),     // 40: chronik.peer.v1.ArchiveMessage
+	(*MirrorMessage)(nil),      // 41: chronik.peer.v1.MirrorMessage
 }
 var file_peer_proto_depIdxs = []int32{
-	4,  // 0: chronik.peer.v1.Node.recovery:type_name -> chronik.peer.v1.Recovery
-	3,  // 1: chronik.peer.v1.Hello.from:type_name -> chronik.peer.v1.Node
-	0,  // 2: chronik.peer.v1.Hello.purpose:type_name -> chronik.peer.v1.Purpose
-	3,  // 3: chronik.peer.v1.Welcome.node:type_name -> chronik.peer.v1.Node
-	10, // 4: chronik.peer.v1.ProposeRequest.precondition:type_name -> chronik.peer.v1.Precondition
-	3,  // 5: chronik.peer.v1.JoinRequest.node:type_name -> chronik.peer.v1.Node
-	22, // 6: chronik.peer.v1.BeatRequest.stop:type_name -> chronik.peer.v1.Stop
-	20, // 7: chronik.peer.v1.BeatRequest.comparison:type_name -> chronik.peer.v1.ComparisonRequest
-	19, // 8: chronik.peer.v1.BeatRequest.unserved:type_name -> chronik.peer.v1.Unserved
-	15, // 9: chronik.peer.v1.BeatRequest.speed:type_name -> chronik.peer.v1.Speed
-	16, // 10: chronik.peer.v1.Speed.disk:type_name -> chronik.peer.v1.Latency
-	17, // 11: chronik.peer.v1.Speed.stall:type_name -> chronik.peer.v1.Stall
-	18, // 12: chronik.peer.v1.Speed.peers:type_name -> chronik.peer.v1.PeerLatency
-	16, // 13: chronik.peer.v1.PeerLatency.latency:type_name -> chronik.peer.v1.Latency
-	21, // 14: chronik.peer.v1.BeatResponse.comparison:type_name -> chronik.peer.v1.ComparisonResponse
-	24, // 15: chronik.peer.v1.EnlistRequest.partitions:type_name -> chronik.peer.v1.TopicPartitions
-	28, // 16: chronik.peer.v1.MarkRequest.marks:type_name -> chronik.peer.v1.Mark
-	24, // 17: chronik.peer.v1.Mark.partitions:type_name -> chronik.peer.v1.TopicPartitions
-	34, // 18: chronik.peer.v1.BacklogsRequest.positions:type_name -> chronik.peer.v1.Position
-	33, // 19: chronik.peer.v1.LeadersResponse.topics:type_name -> chronik.peer.v1.TopicLeaders
-	36, // 20: chronik.peer.v1.BacklogsResponse.backlogs:type_name -> chronik.peer.v1.Backlog
-	1,  // 21: chronik.peer.v1.Peer.Identify:input_type -> chronik.peer.v1.IdentifyRequest
-	9,  // 22: chronik.peer.v1.Members.Propose:input_type -> chronik.peer.v1.ProposeRequest
-	12, // 23: chronik.peer.v1.Members.Join:input_type -> chronik.peer.v1.JoinRequest
-	14, // 24: chronik.peer.v1.Members.Beat:input_type -> chronik.peer.v1.BeatRequest
-	25, // 25: chronik.peer.v1.Members.Enlist:input_type -> chronik.peer.v1.EnlistRequest
-	27, // 26: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
-	30, // 27: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
-	31, // 28: chronik.peer.v1.Members.Leaders:input_type -> chronik.peer.v1.LeadersRequest
-	37, // 29: chronik.peer.v1.Members.Share:input_type -> chronik.peer.v1.ShareRequest
-	39, // 30: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
-	40, // 31: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
-	2,  // 32: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
-	11, // 33: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
-	13, // 34: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
-	23, // 35: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
-	26, // 36: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
-	29, // 37: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
-	35, // 38: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
-	32, // 39: chronik.peer.v1.Members.Leaders:output_type -> chronik.peer.v1.LeadersResponse
-	38, // 40: chronik.peer.v1.Members.Share:output_type -> chronik.peer.v1.ShareResponse
-	39, // 41: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
-	40, // 42: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
-	32, // [32:43] is the sub-list for method output_type
-	21, // [21:32] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	3,  // 0: chronik.peer.v1.IdentifyResponse.cluster:type_name -> chronik.peer.v1.ClusterSummary
+	4,  // 1: chronik.peer.v1.ClusterSummary.nodes:type_name -> chronik.peer.v1.Node
+	5,  // 2: chronik.peer.v1.Node.recovery:type_name -> chronik.peer.v1.Recovery
+	4,  // 3: chronik.peer.v1.Hello.from:type_name -> chronik.peer.v1.Node
+	0,  // 4: chronik.peer.v1.Hello.purpose:type_name -> chronik.peer.v1.Purpose
+	4,  // 5: chronik.peer.v1.Welcome.node:type_name -> chronik.peer.v1.Node
+	11, // 6: chronik.peer.v1.ProposeRequest.precondition:type_name -> chronik.peer.v1.Precondition
+	4,  // 7: chronik.peer.v1.JoinRequest.node:type_name -> chronik.peer.v1.Node
+	23, // 8: chronik.peer.v1.BeatRequest.stop:type_name -> chronik.peer.v1.Stop
+	21, // 9: chronik.peer.v1.BeatRequest.comparison:type_name -> chronik.peer.v1.ComparisonRequest
+	20, // 10: chronik.peer.v1.BeatRequest.unserved:type_name -> chronik.peer.v1.Unserved
+	16, // 11: chronik.peer.v1.BeatRequest.speed:type_name -> chronik.peer.v1.Speed
+	17, // 12: chronik.peer.v1.Speed.disk:type_name -> chronik.peer.v1.Latency
+	18, // 13: chronik.peer.v1.Speed.stall:type_name -> chronik.peer.v1.Stall
+	19, // 14: chronik.peer.v1.Speed.peers:type_name -> chronik.peer.v1.PeerLatency
+	17, // 15: chronik.peer.v1.PeerLatency.latency:type_name -> chronik.peer.v1.Latency
+	22, // 16: chronik.peer.v1.BeatResponse.comparison:type_name -> chronik.peer.v1.ComparisonResponse
+	25, // 17: chronik.peer.v1.EnlistRequest.partitions:type_name -> chronik.peer.v1.TopicPartitions
+	29, // 18: chronik.peer.v1.MarkRequest.marks:type_name -> chronik.peer.v1.Mark
+	25, // 19: chronik.peer.v1.Mark.partitions:type_name -> chronik.peer.v1.TopicPartitions
+	35, // 20: chronik.peer.v1.BacklogsRequest.positions:type_name -> chronik.peer.v1.Position
+	34, // 21: chronik.peer.v1.LeadersResponse.topics:type_name -> chronik.peer.v1.TopicLeaders
+	37, // 22: chronik.peer.v1.BacklogsResponse.backlogs:type_name -> chronik.peer.v1.Backlog
+	1,  // 23: chronik.peer.v1.Peer.Identify:input_type -> chronik.peer.v1.IdentifyRequest
+	10, // 24: chronik.peer.v1.Members.Propose:input_type -> chronik.peer.v1.ProposeRequest
+	13, // 25: chronik.peer.v1.Members.Join:input_type -> chronik.peer.v1.JoinRequest
+	15, // 26: chronik.peer.v1.Members.Beat:input_type -> chronik.peer.v1.BeatRequest
+	26, // 27: chronik.peer.v1.Members.Enlist:input_type -> chronik.peer.v1.EnlistRequest
+	28, // 28: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
+	31, // 29: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
+	32, // 30: chronik.peer.v1.Members.Leaders:input_type -> chronik.peer.v1.LeadersRequest
+	38, // 31: chronik.peer.v1.Members.Share:input_type -> chronik.peer.v1.ShareRequest
+	40, // 32: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
+	41, // 33: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
+	2,  // 34: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
+	12, // 35: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
+	14, // 36: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
+	24, // 37: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
+	27, // 38: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
+	30, // 39: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
+	36, // 40: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
+	33, // 41: chronik.peer.v1.Members.Leaders:output_type -> chronik.peer.v1.LeadersResponse
+	39, // 42: chronik.peer.v1.Members.Share:output_type -> chronik.peer.v1.ShareResponse
+	40, // 43: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
+	41, // 44: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
+	34, // [34:45] is the sub-list for method output_type
+	23, // [23:34] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -3003,14 +3089,14 @@ func file_peer_proto_init() {
 	if File_peer_proto != nil {
 		return
 	}
-	file_peer_proto_msgTypes[35].OneofWrappers = []any{}
+	file_peer_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

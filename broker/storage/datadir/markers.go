@@ -36,6 +36,18 @@ type Exclusion struct {
 // Member is the content of MemberFile: the directory belongs to a cluster of several nodes.
 type Member struct {
 	OtherNodes []int32 `json:"otherNodes"`
+	// Addresses has the peer addresses of those nodes and of former ones, by node ID. Earlier releases do not write it.
+	Addresses map[int32]string `json:"addresses,omitempty"`
+}
+
+// OtherAddresses returns the known addresses of OtherNodes.
+func (m Member) OtherAddresses() (addresses []string) {
+	for _, id := range m.OtherNodes {
+		if address := m.Addresses[id]; address != "" {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses
 }
 
 // Rollback is the content of RolledBackFile: the directory is older than what its node had acknowledged.

@@ -87,7 +87,7 @@ func newNode(machine host.Host, stderr io.Writer, cfg *config.Config, resetSigna
 		NewRecovery: func(c *embed.Control) embed.Recovery {
 			return clusterplan.NewAgent(clusterplan.AgentOptions{
 				FS: machine.FS, Config: cfg, Process: c, Logger: slog.New(log), Tool: output.BuildInfo().Version,
-				ExitCode: output.ExitCode,
+				ExitCode: output.ExitCode, Callers: c.Callers(),
 			})
 		},
 		IsRecoverable: func(err error) bool {

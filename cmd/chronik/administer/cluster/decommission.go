@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/client/reassign"
 	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/cmd/chronik/administer/newnode"
 	"chronik.dev/chronik/cmd/chronik/administer/remote"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
@@ -235,6 +236,7 @@ The command asks for confirmation; without a terminal, pass --yes.`,
 			return o.WithSession(func(s *session.Session, args []string) error {
 				err := unregisterNode(s, node, force)
 				if err == nil {
+					defer printRemainingPeers(a, s, node)
 					defer warnAboutDefaultReplication(a, s, node)
 				}
 				return remote.ReportChanges(a, s, "cluster-remove-node", "unregister", "node",
@@ -304,6 +306,21 @@ func warnAboutDefaultReplication(a *output.App, s *session.Session, removed int3
 			}
 		}
 	}
+}
+
+// printRemainingPeers prints chronik.peers for the nodes that remain after a removal. It prints nothing for Apache
+// Kafka, or if the settings cannot be read.
+func printRemainingPeers(a *output.App, s *session.Session, removed int32) {
+	nodes, err := describeRunningNodes(s)
+	if err != nil {
+		return
+	}
+	meta, err := reassign.ReadMetadata(s)
+	if err != nil {
+		return
+	}
+	down := slices.DeleteFunc(s.Inspector().DownNodes(&meta), func(id int32) bool { return id == removed })
+	remote.Notef(a, "next: %s", newnode.UpdatePeersStep(nodes, down))
 }
 
 // unregisterNode unregisters a node if checkRemoval allows it. Apache Kafka has no checks of its own.

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/condition"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
@@ -303,6 +304,10 @@ func (o *Options) nextSteps(n *plannedNode, nodes []RunningNode, advertisedPeer 
 	if n.Install != "" {
 		steps = append(steps, "or start it as the packaged service: "+n.serviceStep())
 	}
+	// A single node has been told its list above.
+	if len(nodes[0].Config.Peers()) > 0 {
+		steps = append(steps, UpdatePeersStep(members, o.DownNodes, advertisedPeer))
+	}
 	if grown && nodes[0].MinISR < 2 {
 		steps = append(steps, "require two replicas for acks=all, which one disk could otherwise acknowledge alone: "+
 			o.Advice.Command("config set", "cluster", "min.insync.replicas=2").String())
@@ -313,6 +318,20 @@ func (o *Options) nextSteps(n *plannedNode, nodes []RunningNode, advertisedPeer 
 	}
 	return append(steps, fmt.Sprintf("reassign replicas to it: %s, then %s", plan.Flag("--out", "plan.json"),
 		o.Advice.Command("partition reassign apply", "plan.json")))
+}
+
+// UpdatePeersStep returns the step that puts the nodes and further addresses into chronik.peers. The nodes that are
+// down cannot be asked for their addresses.
+func UpdatePeersStep(nodes []RunningNode, down []int32, further ...string) string {
+	addresses, err := peerAddresses(nodes, "localhost")
+	if err != nil {
+		return "update chronik.peers in the settings of every node; " + err.Error()
+	}
+	step := condition.UpdatePeersStep(append(addresses, further...)).String()
+	if len(down) > 0 {
+		step += "; also list what is down now: " + condition.NameNodes(down)
+	}
+	return step
 }
 
 // missingReplicationSettings returns, as KEY=VALUE, the static settings that are too low for a cluster of three nodes.

@@ -1,0 +1,88 @@
+package clusterplan
+
+import (
+	"context"
+	"slices"
+
+	"chronik.dev/chronik/broker/condition"
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/raftdump"
+)
+
+// The chronik.peers of an empty node may list only other empty nodes. This file keeps those from bootstrapping a second
+// cluster during and after a recovery.
+
+// invite tells the nodes that start empty where the cluster continues. An earlier release rejects the request.
+func (a *application) invite(ctx context.Context, p *planner) {
+	var survivors []*node
+	for _, s := range where(p.subjects, func(s *subject) bool { return !s.startsEmpty() }) {
+		survivors = append(survivors, s.node)
+	}
+	if !a.isOffline {
+		a.tell(ctx, where(p.subjects, (*subject).startsEmpty), &request{Op: opInvite, Members: peerAddresses(survivors)})
+	}
+}
+
+// peerAddresses returns the addresses at which other nodes reach some running nodes.
+func peerAddresses(nodes []*node) (addresses []string) {
+	for _, n := range nodes {
+		if n.PeerAddress != "" {
+			addresses = append(addresses, n.PeerAddress)
+		} else if n.Row.Address != "" {
+			addresses = append(addresses, n.Row.Address)
+		}
+	}
+	return addresses
+}
+
+// replaceStep is the next step for the lost nodes of a recovered cluster. survivors are peer addresses.
+func replaceStep(lost []int32, survivors []string) advice.Step {
+	return advice.Command("serve").Flag("--config", raftdump.SettingsPlaceholder).
+		Flag("--set", condition.PeersSetting(survivors)).
+		Because("start %s with an empty data directory; until then, partitions with too few replicas reject acks=all",
+			condition.NameNodes(lost))
+}
+
+// readKnownAddresses returns the peer addresses of the other nodes that the directory has last known. isMember is
+// false if it has never belonged to a cluster of several nodes.
+func (d *directory) readKnownAddresses() (addresses []string, isMember bool) {
+	var marker datadir.Member
+	isMember, _ = datadir.ReadMarker(d.fs, d.path, datadir.MemberFile, &marker) // the addresses are only hints
+	return marker.OtherAddresses(), isMember
+}
+
+// listContacts returns the addresses beyond chronik.peers at which nodes of this cluster may run.
+func (a *Agent) listContacts() []string {
+	if known, isMember := a.dir.readKnownAddresses(); isMember {
+		return known // a caller may belong to another cluster
+	}
+	return a.opts.Callers.Addresses()
+}
+
+// announce stands in for the announcements of a member whose broker is closed.
+func (a *Agent) announce(ctx context.Context) {
+	known, isMember := a.dir.readKnownAddresses()
+	self, addresses := a.opts.Process.Describe().PeerAddress, a.opts.Config.Peers()
+	if !isMember || len(addresses) == 0 {
+		return
+	}
+	addresses = append(addresses, known...)
+	slices.Sort(addresses)
+	addresses = where(slices.Compact(addresses), func(address string) bool { return address != self })
+	// A node that misses this call gets the next one.
+	_ = each(addresses, func(address string) error {
+		_, err := a.callPeer(address)(ctx, &request{Op: opAnnounce, Members: []string{self}})
+		return err
+	})
+}
+
+// keepAnnouncing calls announce until ctx ends.
+func (a *Agent) keepAnnouncing(ctx context.Context) {
+	for ctx.Err() == nil {
+		round, cancel := context.WithTimeout(ctx, holdInterval)
+		a.announce(round)
+		<-round.Done()
+		cancel()
+	}
+}

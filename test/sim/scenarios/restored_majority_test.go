@@ -1,0 +1,63 @@
+package scenarios
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
+	"chronik.dev/chronik/test/sim/world"
+)
+
+// restoreAllButLast crashes the cluster after further changes, and gives all nodes but the last their earlier disks.
+func (in *incident) restoreAllButLast() {
+	old := in.snapshot()
+	in.produce("orders", 20)
+	in.MustRun(fmt.Sprint("topic create later -r ", len(old)))
+	in.crash()
+	for i, disk := range old[:len(old)-1] {
+		in.Machines[i].SetDisk(disk)
+	}
+}
+
+// Which node campaigns first is a race, so the same disks are started repeatedly.
+func TestRestoredMajorityFollowsNewestNode(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.restoreAllButLast()
+		disks := in.snapshot()
+		for try := range 10 {
+			for i, m := range in.Machines {
+				m.SetDisk(disks[i].Kill())
+			}
+			in.node(3).Start()
+			time.Sleep(time.Second + time.Duration(try)*170*time.Millisecond)
+			in.Start()
+			in.AwaitHealthy()
+			in.w.Must(in.runAt(1, "topic describe later").Err())
+			if missing := in.findMissing("orders"); len(missing) > 0 {
+				in.w.Fatalf("start %d: %v are missing", try, missing)
+			}
+			in.crash()
+		}
+	})
+}
+
+// The newest node is a learner, which cannot be elected, so the restored voters wait for a recovery.
+func TestRestoredVotersWaitForNewerLearner(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3)
+		in.AddMachine().Start()
+		in.AwaitHealthy()
+		in.restoreAllButLast()
+		in.node(4).Start()
+		time.Sleep(time.Second)
+		in.Start()
+		time.Sleep(10 * time.Second) // longer than any limited wait
+		in.expectWaiting(in.Machines...)
+		w.Must(checkContains(in.node(1).Log(), "the newer metadata of node 4", "chronik recover"))
+		in.recover("")
+		in.AwaitHealthy()
+		in.MustRun("topic describe later")
+	})
+}
