@@ -74,7 +74,7 @@ func (s *Session) explainWaitingNode(ctx context.Context, err error) error {
 	if !isClosedByBroker(err) && !strings.Contains(s.Address, ",") {
 		return nil
 	}
-	notice := FindWaitingNode(ctx, s.Dialer.Dial, s.Address)
+	notice := findWaitingNode(ctx, s.Dialer.Dial, s.Address)
 	if notice == nil {
 		return nil
 	}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"iter"
 	"net"
 	"strings"
 	"time"
@@ -11,27 +12,36 @@ import (
 	"chronik.dev/chronik/internal/host"
 )
 
-// waitQueryTimeout limits FindWaitingNode.
+// waitQueryTimeout limits the queries of FindWaitingNodes.
 const waitQueryTimeout = time.Second
 
-// FindWaitingNode returns the notice of a node among the bootstrap addresses that waits for its cluster, or nil. The
-// host of its admin endpoint is that of the bootstrap address, unless the node names one.
-func FindWaitingNode(ctx context.Context, dial host.DialFunc, bootstrap string) *operation.WaitNotice {
-	ctx, cancel := context.WithTimeout(ctx, waitQueryTimeout)
-	defer cancel()
+// FindWaitingNodes yields the notices of the nodes among the bootstrap addresses that wait for their cluster, as they
+// arrive. The host of an admin endpoint is that of the bootstrap address, unless the node names one.
+func FindWaitingNodes(ctx context.Context, dial host.DialFunc, bootstrap string) iter.Seq[*operation.WaitNotice] {
 	if dial == nil {
 		dial = host.OS().Dial
 	}
-	seeds := strings.Split(bootstrap, ",")
-	notices := make(chan *operation.WaitNotice, len(seeds))
-	for _, seed := range seeds {
-		_, address := config.CutProtocol(strings.TrimSpace(seed))
-		go func() { notices <- askWhetherWaiting(ctx, dial, address) }()
-	}
-	for range seeds {
-		if n := <-notices; n != nil {
-			return n
+	return func(yield func(*operation.WaitNotice) bool) {
+		ctx, cancel := context.WithTimeout(ctx, waitQueryTimeout)
+		defer cancel()
+		seeds := strings.Split(bootstrap, ",")
+		notices := make(chan *operation.WaitNotice, len(seeds))
+		for _, seed := range seeds {
+			_, address := config.CutProtocol(strings.TrimSpace(seed))
+			go func() { notices <- askWhetherWaiting(ctx, dial, address) }()
 		}
+		for range seeds {
+			if n := <-notices; n != nil && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+// findWaitingNode returns the first result of FindWaitingNodes, or nil.
+func findWaitingNode(ctx context.Context, dial host.DialFunc, bootstrap string) *operation.WaitNotice {
+	for notice := range FindWaitingNodes(ctx, dial, bootstrap) {
+		return notice
 	}
 	return nil
 }

@@ -147,16 +147,48 @@ func (l *Locator) FindWaiting() (*Endpoint, error) {
 	if l.target.Admin != "" {
 		return l.open(strings.Split(l.target.Admin, ","), func(stats.NodeRow) bool { return true })
 	}
-	notice := session.FindWaitingNode(l.ctx, l.access.Dial, l.bootstrap())
-	if notice == nil || notice.Admin == "" {
-		return nil, nil
+	var failure error
+	for notice := range session.FindWaitingNodes(l.ctx, l.access.Dial, l.bootstrap()) {
+		if notice.Admin == "" {
+			continue
+		}
+		address := "http://" + notice.Admin
+		if notice.IsHTTPS {
+			address = "https://" + notice.Admin
+		}
+		// The notice of a node on another host may name a loopback address, at which this host has a node of its own.
+		e, err := l.open([]string{address}, func(r stats.NodeRow) bool { return r.Process == notice.Process })
+		if e != nil || exit.Code(err) == exit.Denied {
+			return e, err
+		}
+		failure = cmp.Or(failure, err)
 	}
-	address := "http://" + notice.Admin
-	if notice.IsHTTPS {
-		address = "https://" + notice.Admin
+	return nil, failure
+}
+
+// FindOthers yields the further endpoints of the cluster of known that respond: those that the target names, or else
+// those of all nodes.
+func (l *Locator) FindOthers(known *Endpoint) iter.Seq[*Endpoint] {
+	addresses := strings.Split(l.target.Admin, ",")
+	processes := map[string]bool{}
+	for _, r := range known.Nodes {
+		processes[r.Process] = r.Process != ""
+		if l.target.Admin == "" && !slices.Contains(addresses, r.Admin) {
+			addresses = append(addresses, r.Admin)
+		}
 	}
-	// The notice of a node on another host may name a loopback address, at which this host has a node of its own.
-	return l.open([]string{address}, func(r stats.NodeRow) bool { return r.Process == notice.Process })
+	return func(yield func(*Endpoint) bool) {
+		for _, address := range addresses {
+			if address == "" || address == known.Address {
+				continue
+			}
+			// The endpoint of another host often does not respond, which is no error.
+			e, _ := l.open([]string{address}, func(r stats.NodeRow) bool { return processes[r.Process] })
+			if e != nil && !yield(e) {
+				return
+			}
+		}
+	}
 }
 
 // FindThrough returns the endpoint that the target names, or else that of a broker of a session.

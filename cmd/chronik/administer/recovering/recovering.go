@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -118,8 +119,8 @@ func (c *Cluster) Apply(ctx context.Context, order clusterplan.Order, report fun
 	if err != nil {
 		return err
 	}
+	e, progress, err := c.beginOnThisHost(ctx, e, order)
 	defer e.Close()
-	progress, err := c.begin(ctx, e, order)
 	for err == nil {
 		report(func(p *clusterplan.Progress) { *p = progress })
 		if progress.IsDone {
@@ -143,6 +144,40 @@ func (c *Cluster) Apply(ctx context.Context, order clusterplan.Order, report fun
 	return err
 }
 
+// beginOnThisHost gives the order to the first node that accepts this user's proof, and returns its endpoint. Only the
+// proof shows which node runs on this host, because hosts may have the same paths and addresses.
+func (c *Cluster) beginOnThisHost(
+	ctx context.Context, first *adminapi.Endpoint, order clusterplan.Order,
+) (*adminapi.Endpoint, clusterplan.Progress, error) {
+	progress, failure := c.begin(ctx, first, order)
+	if !isUnproven(failure) {
+		return first, progress, failure
+	}
+	for e := range c.admin.Locator(ctx).FindOthers(first) {
+		progress, err := c.begin(ctx, e, order)
+		if !isUnproven(err) {
+			first.Close()
+			return e, progress, err
+		}
+		e.Close()
+		if exit.Code(failure) == exit.Denied && exit.Code(err) != exit.Denied {
+			failure = err // the node that cannot write its key may be the one on this host
+		}
+	}
+	return first, progress, failure
+}
+
+// unprovenError means that a node has not begun an order, because this user has not proved access to its key.
+type unprovenError struct{ error }
+
+func (e unprovenError) Unwrap() error { return e.error }
+
+func unprovenf(code int, format string, args ...any) error {
+	return unprovenError{exit.Errorf(code, format, args...)}
+}
+
+func isUnproven(err error) bool { return errors.As(err, &unprovenError{}) }
+
 // begin sends the order, with the proof that this user can read the node's data directory if the node asks for that.
 func (c *Cluster) begin(
 	ctx context.Context, e *adminapi.Endpoint, order clusterplan.Order,
@@ -159,11 +194,11 @@ func (c *Cluster) begin(
 			return progress, err
 		}
 		if challenge.IsDiskFull {
-			return progress, exit.Errorf(exit.NoSpace, "the disk of the node at %s is full; free up space or enlarge "+
+			return progress, unprovenf(exit.NoSpace, "the disk of the node at %s is full; free up space or enlarge "+
 				"the volume; nothing was changed", e.Address)
 		}
 		if challenge.Error != "" {
-			return progress, exit.Errorf(exit.Failed, "the node at %s cannot write its key: %s", e.Address,
+			return progress, unprovenf(exit.Failed, "the node at %s cannot write its key: %s", e.Address,
 				challenge.Error)
 		}
 		if filepath.Base(challenge.KeyFile) != datadir.RecoveryKeyFile {
@@ -175,7 +210,8 @@ func (c *Cluster) begin(
 		}
 		proof = admin.Proof(key, encoded)
 	}
-	return progress, exit.Errorf(exit.Denied, "the node at %s applies a plan only for a user who can read its data "+
-		"directory, %s; run the command on its host, as the node's user or with sudo; nothing was changed", e.Address,
+	return progress, unprovenf(exit.Denied, "the node at %s applies a plan only for a user who can read its data "+
+		"directory, %s; run the command on the host of any node, as the node's user or with sudo; if that is denied "+
+		"too, name that node's endpoint with --admin HOST:PORT; nothing was changed", e.Address,
 		advice.Escape(filepath.Dir(challenge.KeyFile)))
 }
