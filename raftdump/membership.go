@@ -160,6 +160,9 @@ func (m *Membership) Unreplicated() (names []string) {
 	return names
 }
 
+// MayHaveOnlyReplica reports whether a partition has its only replica on this node, or the metadata is lost.
+func (m *Membership) MayHaveOnlyReplica() bool { return m.image == nil || len(m.Unreplicated()) > 0 }
+
 // TopicName returns the name of a topic that exists according to the metadata.
 func (m *Membership) TopicName(id [16]byte) (name string, known bool) {
 	if m.image == nil || m.image.TopicsByID[id] == nil {

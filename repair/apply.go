@@ -2,6 +2,7 @@ package repair
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -74,8 +75,8 @@ func openSession(at Location, id string, toChange bool, now func() time.Time) (*
 }
 
 // Apply applies a plan, or continues an interrupted attempt to apply it. It returns ErrLocked, ErrStale,
-// ErrRefused, ErrNoSpace or an I/O error. After an error, the directory is either unchanged or partly changed. In the
-// second case, another Apply finishes the repair and Undo reverts it.
+// ErrRefused, ErrNoSpace, safeguard.ErrUnstatedLoss or an I/O error. After an error, the directory is either unchanged
+// or partly changed. In the second case, another Apply finishes the repair and Undo reverts it.
 func Apply(o ApplyOptions, p *Plan) (*Outcome, error) {
 	s, err := openSession(o.location(p), p.ID, true, o.Now)
 	if err != nil {
@@ -280,7 +281,18 @@ func (s *session) checkApplicable(o ApplyOptions) error {
 	if err := s.x.checkMoves(moves, false, "make a new plan"); err != nil {
 		return err
 	}
-	return s.checkInputs(s.plan.Inputs, "make a new plan")
+	if err := s.x.checkBackupsLast(s.plan.Steps); err != nil {
+		return err
+	}
+	// Both checks read files, so they run at the same time. The verdict on the records counts only if the inputs match.
+	inputs := make(chan error, 1)
+	go func() { inputs <- s.checkInputs(s.plan.Inputs, "make a new plan") }()
+	locks, err := s.plan.guardRecords(s.o.FS, s.o.Dir)
+	if err == nil {
+		own := s.lock
+		s.lock = closerFunc(func() error { return errors.Join(locks.Close(), own.Close()) })
+	}
+	return cmp.Or(<-inputs, err)
 }
 
 // checkAcceptedLoss compares the value of --accept-loss with what the plan loses.

@@ -66,6 +66,13 @@ func (d *Draft) ApplyFix(fix *forecast.Fix) error {
 			return fmt.Errorf("%s: %w", c.Path, err)
 		}
 	}
+	for _, c := range changes {
+		if c.Op == forecast.MoveAside && d.isMoved[c.Path] {
+			if err := d.claimKafkaLogs(c.Path, fix); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/internal/textfile"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/safeguard"
 )
 
 // The kind and the format version of a plan file.
@@ -51,6 +52,8 @@ type Plan struct {
 	GroupOffsets []GroupOffset          `json:"groupOffsets,omitempty"`
 	Transactions []TruncatedTransaction `json:"transactions,omitempty"` // transactions that lose records or markers
 	OffsetReuse  *OffsetReuse           `json:"offsetReuse,omitempty"`
+	// SetAside names the whole logs that leave service and whose files are kept, unless Loss has them.
+	SetAside []safeguard.Claim `json:"setAside,omitempty"`
 	// LossTotal is the number of lost records and Raft entries, or LossUnknown. It is the value that --accept-loss
 	// requires.
 	LossTotal         int64    `json:"lossTotal"`

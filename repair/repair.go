@@ -10,6 +10,9 @@
 // crashes or runs out of disk space at any point, another Apply finishes the repair, or Undo restores the directory
 // byte for byte. Until then, a node refuses to start on it (datadir.ErrRepairInterrupted).
 //
+// Apply does not trust the verb. Package safeguard rejects a plan whose steps would remove records that it does not
+// name.
+//
 // Some verbs also work on a log directory of Apache Kafka; see Location. docs/internals/format/repair.md specifies the
 // files.
 package repair
@@ -215,7 +218,9 @@ func buildPlan(o Options, verb func(*Draft) error) (*Plan, error) {
 		}
 		d.summarizeReplicas()
 	}
-	d.plan.OffsetReuse = d.findOffsetReuse()
+	if !d.setsAside {
+		d.plan.OffsetReuse = d.findOffsetReuse()
+	}
 	d.plan.finish()
 	return d.plan, nil
 }

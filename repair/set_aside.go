@@ -8,7 +8,10 @@ import (
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/raftdump"
+	"chronik.dev/chronik/repair/safeguard"
 )
 
 // SetAside moves the state of a node to a new directory in quarantine/, so that the node starts as an empty one. That
@@ -41,12 +44,48 @@ func SetAside(d *Draft) error {
 			return err
 		}
 	}
+	if err := d.claimNodeLogs(); err != nil {
+		return err
+	}
 	d.setsAside = true
 	d.AddSummary("the node's files move to %s, and nothing is deleted; %s copies their records", target,
 		advice.Command("wal replay", target).Quoted())
 	d.AddSummary("the node then starts as an empty one, joins its cluster, and copies its replicas from the other nodes")
 	return datadir.MarkUnused(d.FS, d.Dir, nodeID)
 }
+
+// claimNodeLogs names the logs that leave service with the node. A log counts as lost unless the metadata lists another
+// replica of it.
+func (d *Draft) claimNodeLogs() error {
+	logs, err := safeguard.FindLogs(d.base, d.Path(datadir.TopicsDir))
+	if err != nil {
+		return err
+	}
+	// The draft has moved the identity, without which the metadata cannot be read.
+	raft := &raftdump.Dir{FS: vfs.NewOverlay(d.base), Path: d.Path(datadir.RaftDir), Root: d.Dir}
+	membership := raft.Membership()
+	var alone []string
+	for _, l := range logs {
+		claim := l.Claim(d.Dir)
+		claim.OnReplicas = membership.Replicated(l.Topic, l.Partition)
+		if !claim.OnReplicas {
+			alone = append(alone, filepath.Base(l.Path))
+		}
+		if claim.OnReplicas || l.Topic == "" {
+			d.plan.SetAside = append(d.plan.SetAside, claim)
+		} else {
+			d.AddLoss(l.Loss("at most; the files stay in " + datadir.QuarantineDir + "/"))
+		}
+	}
+	if len(alone) > 0 {
+		d.RequireAcceptLoss("this directory shows no other replica of %s",
+			humanize.FirstFew(alone, maxNamedLogs))
+	}
+	return nil
+}
+
+// maxNamedLogs limits the partitions that a sentence names.
+const maxNamedLogs = 5
 
 func (d *Draft) moveAside(e fs.FileInfo, target string) error {
 	from, to := d.Path(e.Name()), filepath.Join(target, e.Name())

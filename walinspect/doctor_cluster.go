@@ -149,8 +149,12 @@ func (t *Target) adviseWithoutClusterID(p *Problem) {
 		"'chronik recover' the directories of all nodes."
 }
 
-// startEmptyCommand returns the command that sets the node's files aside, and starts the node without them.
+// startEmptyCommand returns the command that sets the node's files aside, and starts the node without them. If that
+// may lose records, the command only prints the plan.
 func (t *Target) startEmptyCommand() advice.Step {
+	if t.membership().MayHaveOnlyReplica() {
+		return t.repairCommand().Switch("--set-aside")
+	}
 	return t.repairCommand().Switch("--set-aside", "--apply").Then(t.serveCommand())
 }
 

@@ -83,23 +83,43 @@ var hostKernelVersion = sync.OnceValue(func() kernelVersion {
 // FileSystemWarning returns a warning for the operator about the host file system that holds dir, and the next step.
 // Both are empty if there is nothing to warn about.
 func FileSystemWarning(dir string) (what, next string) {
+	return fileSystemWarning(identifyFileSystem(dir))
+}
+
+// identifyFileSystem returns the statfs(2) magic number for a directory, or 0, and whether the directory is on the same
+// file system as "/".
+func identifyFileSystem(dir string) (magic int64, onRootFS bool) {
 	var st unix.Statfs_t
 	var at, root unix.Stat_t
 	if unix.Statfs(dir, &st) != nil || unix.Stat(dir, &at) != nil || unix.Stat("/", &root) != nil {
-		return "", ""
+		return 0, false
 	}
-	return fileSystemWarning(int64(st.Type), at.Dev == root.Dev)
+	return int64(st.Type), at.Dev == root.Dev
 }
 
-// fileSystemWarning decides by the statfs(2) magic number and by whether the directory is on the same file system as
-// "/".
+// isContainerLayer takes the results of identifyFileSystem. Rootless containers use fuse-overlayfs.
+func isContainerLayer(magic int64, onRootFS bool) bool {
+	return onRootFS && (magic == unix.OVERLAYFS_SUPER_MAGIC || magic == unix.FUSE_SUPER_MAGIC)
+}
+
+// DescribeVolatility implements Volatile.
+func (osFS) DescribeVolatility(dir string) string {
+	switch magic, onRootFS := identifyFileSystem(dir); {
+	case magic == unix.TMPFS_MAGIC, magic == unix.RAMFS_MAGIC:
+		return "in memory, and is lost at the next reboot"
+	case isContainerLayer(magic, onRootFS):
+		return "on the container's own file system, and is lost when the container is removed"
+	}
+	return ""
+}
+
+// fileSystemWarning takes the results of identifyFileSystem.
 func fileSystemWarning(magic int64, onRootFS bool) (what, next string) {
+	if isContainerLayer(magic, onRootFS) {
+		return "the data directory is on the container's own file system: its records are lost when the " +
+			"container is removed", "mount a volume there"
+	}
 	switch magic {
-	case unix.OVERLAYFS_SUPER_MAGIC, unix.FUSE_SUPER_MAGIC: // FUSE here is fuse-overlayfs, in rootless containers
-		if onRootFS {
-			return "the data directory is on the container's own file system: its records are lost when the " +
-				"container is removed", "mount a volume there"
-		}
 	case unix.NFS_SUPER_MAGIC, unix.SMB_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC:
 		// directory locks are local to the client
 		return "the data directory is on a network file system, where its lock holds on this host only",

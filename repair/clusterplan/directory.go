@@ -20,6 +20,7 @@ import (
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/repair/clusterdoctor"
 	"chronik.dev/chronik/repair/quorum"
+	"chronik.dev/chronik/repair/safeguard"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -61,6 +62,7 @@ func (s *step) verb() func(*repair.Draft) error {
 // drafts is the result of running steps on overlays.
 type drafts struct {
 	plans   []*repair.Plan // each is for the directory as the one before leaves it
+	bases   []vfs.FS       // for each plan, the directory before it
 	changes []change
 	after   vfs.FS
 }
@@ -83,6 +85,7 @@ func (d *directory) draft(base vfs.FS, steps []step) (*drafts, error) {
 			return nil, err
 		}
 		out.plans = append(out.plans, plan)
+		out.bases = append(out.bases, out.after)
 		out.after = overlay
 		// The loss of a quorum recovery is that of the cluster, which the planner knows.
 		if s.Kind == stepRepair {
@@ -158,6 +161,10 @@ func (d *directory) stage(steps []step, staged datadir.StagedRecovery) (*examina
 		return nil, fmt.Errorf("%w: this attempt has been staged before; run the command again", repair.ErrStale)
 	}
 	drafted, err := d.draft(d.fs, steps)
+	// Apply would reject such a plan too, but only after other nodes may have applied theirs.
+	for i := 0; err == nil && i < len(drafted.plans); i++ {
+		err = drafted.plans[i].CheckRecords(drafted.bases[i], d.path)
+	}
 	if err == nil {
 		err = d.checkSpace(drafted.plans)
 	}
@@ -254,7 +261,8 @@ func (d *directory) carryOut() error {
 	}
 	// A retry would fail alike, and the directory is whole. The next plan starts from the state that it is in.
 	failure := ""
-	if errors.Is(err, repair.ErrStale) || errors.Is(err, repair.ErrInvalidPlan) || errors.Is(err, errNoStagedPlan) {
+	if errors.Is(err, repair.ErrStale) || errors.Is(err, repair.ErrInvalidPlan) || errors.Is(err, errNoStagedPlan) ||
+		errors.Is(err, safeguard.ErrUnstatedLoss) {
 		failure, err = err.Error(), nil
 	}
 	if err != nil {

@@ -116,6 +116,8 @@ type Fix struct {
 	// plan needs --accept-loss.
 	Costs []string
 	Notes []string // further lines for the plan
+	// Refetches means that other brokers have the partitions that are moved aside, and Kafka fetches them from there.
+	Refetches bool
 }
 
 // Op is the kind of a change.

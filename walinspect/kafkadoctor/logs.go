@@ -388,6 +388,7 @@ func (e *exam) describeBadRecords(c *forecast.Cause, r *replica, f *finding.Find
 func (e *exam) refetch(r *replica) *forecast.Fix {
 	r.isMoved = true
 	fix := newFix(r.path+" is moved aside, and Kafka fetches it from the leader", moveAside(r.path))
+	fix.Refetches = true
 	marker := filepath.Join(r.dir.path, kafkadir.CleanShutdownFile)
 	if r.dir.checkpoints.CleanShutdown && !r.dir.losesMarker {
 		r.dir.losesMarker = true

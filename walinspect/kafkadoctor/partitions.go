@@ -156,7 +156,8 @@ func (e *exam) checkDuplicates(all []*replica) *replica {
 			Fix: newFix(fmt.Sprintf("%s is moved aside, and %s stays", other.path, best.path), moveAside(other.path)),
 		}
 		loser := other
-		if !e.copiesOf(best.topic, best.number).includeOthers() {
+		c.Fix.Refetches = e.copiesOf(best.topic, best.number).includeOthers()
+		if !c.Fix.Refetches {
 			if hasStartedOver(other, best) {
 				if fix, err := e.continueLog(other, best); err == nil {
 					c.Fix = fix

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -11,6 +12,7 @@ import (
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/repair"
+	"chronik.dev/chronik/repair/safeguard"
 )
 
 // planPart is the plan for one directory and, with --apply, its outcome.
@@ -136,7 +138,8 @@ func (p *planOutline) writeText(w io.Writer) error {
 	}
 	printf(w, "Steps (%s will be checked again before the first step):\n", humanize.Count(p.Inputs, "input"))
 	writeSteps(w, p.Steps)
-	if len(p.Loss)+len(p.GroupOffsets) == 0 && len(p.NeedsAccept) > 0 {
+	reliesOnReplicas := slices.ContainsFunc(p.SetAside, func(c safeguard.Claim) bool { return c.OnReplicas })
+	if len(p.Loss)+len(p.GroupOffsets) == 0 && (len(p.NeedsAccept) > 0 || reliesOnReplicas) {
 		fmt.Fprintln(w, "Loss: no record is discarded, but see the lines below")
 	} else if len(p.Loss)+len(p.GroupOffsets) == 0 {
 		fmt.Fprintln(w, "Loss: nothing")
@@ -170,6 +173,7 @@ func (p *planOutline) writeText(w io.Writer) error {
 		printf(w, "  group %s: committed offset %d of %s-%d; %s\n", g.Group, g.Offset, g.Topic, g.Partition, left)
 	}
 	writeTransactions(w, p.Transactions)
+	writeSetAside(w, p.SetAside)
 	writeOffsetReuse(w, p.OffsetReuse)
 	if len(p.RemainingProblems) == 0 && !p.Kafka {
 		fmt.Fprintln(w, "Afterwards: the node starts without errors")
@@ -181,6 +185,29 @@ func (p *planOutline) writeText(w io.Writer) error {
 		printf(w, "Needs --accept-loss %s: %s\n", repair.LossText(p.LossTotal), why)
 	}
 	return nil
+}
+
+// writeSetAside lists the logs that leave service. Those without a known copy come first.
+func writeSetAside(w io.Writer, claims []safeguard.Claim) {
+	if len(claims) == 0 {
+		return
+	}
+	var alone, copied []safeguard.Claim
+	for _, c := range claims {
+		if c.Copy == "" && !c.OnReplicas {
+			alone = append(alone, c)
+		} else {
+			copied = append(copied, c)
+		}
+	}
+	printLine(w, "Set aside: these files are kept, but are no longer served")
+	for i, c := range slices.Concat(alone, copied) {
+		if i == maxPrintedSteps {
+			printLine(w, "  and %d more; -o json lists them", len(claims)-i)
+			break
+		}
+		printLine(w, "  %s", c)
+	}
 }
 
 // writeOffsetReuse lists the offsets that new records get again, and the groups that would skip those records. reuse

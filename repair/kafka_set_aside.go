@@ -1,0 +1,73 @@
+package repair
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/logdir"
+	"chronik.dev/chronik/repair/safeguard"
+	"chronik.dev/chronik/walinspect/forecast"
+)
+
+// claimKafkaLogs names the logs in a directory that a fix moves aside. The plan needs --accept-loss for a log whose
+// records stay in service neither on this broker nor on another.
+func (d *Draft) claimKafkaLogs(dir string, fix *forecast.Fix) error {
+	logs, err := safeguard.FindLogs(d.base, dir)
+	if err != nil {
+		return err
+	}
+	for _, l := range logs {
+		if l.DataDir != "" {
+			continue // no fix for Apache Kafka is about the data of a node, so Apply rejects the plan
+		}
+		claim := l.Claim(d.Dir)
+		claim.Copy = d.findKafkaCopy(l)
+		claim.OnReplicas = claim.Copy == "" && fix.Refetches
+		if claim.Copy == "" && !claim.OnReplicas && len(fix.Costs) == 0 {
+			d.RequireAcceptLoss("%s has records that no partition in service is known to have", l.Path)
+		}
+		d.plan.SetAside = append(d.plan.SetAside, claim)
+	}
+	return nil
+}
+
+// findKafkaCopy returns the directory of a partition of this broker that has all records of a log, or "". The result
+// has the form of safeguard.Claim.Copy.
+func (d *Draft) findKafkaCopy(l *safeguard.Log) string {
+	dirs := []string{d.Dir}
+	if d.Kafka != nil {
+		dirs = append(dirs, d.Kafka.Node.Dirs()...)
+	}
+	for _, dir := range dirs {
+		partitions, _ := kafkadir.ListPartitions(d.base, dir) // an unreadable directory has no copy
+		for _, p := range partitions {
+			if !d.mayBeSameLog(l, p) || d.isMovedByAnyFix(p.Path) || !safeguard.HasCopy(d.base, l, p.Path) {
+				continue
+			}
+			if dir == d.Dir {
+				return filepath.Base(p.Path)
+			}
+			return absolutePath(p.Path)
+		}
+	}
+	return ""
+}
+
+// mayBeSameLog reports whether a log may be a copy of a partition, which has then kept its topic ID or its name.
+func (d *Draft) mayBeSameLog(l *safeguard.Log, p kafkadir.PartitionDir) bool {
+	if l.TopicID == [16]byte{} {
+		return strings.Contains(filepath.Base(l.Path), filepath.Base(p.Path))
+	}
+	id, _ := logdir.ReadTopicID(d.base, p.Path) // a partition without one does not match
+	return id == l.TopicID
+}
+
+// isMovedByAnyFix reports whether this plan, or the one for another log directory of the node, moves a directory.
+func (d *Draft) isMovedByAnyFix(dir string) bool {
+	moves := func(c forecast.Cause) bool {
+		return c.Fix != nil && slices.ContainsFunc(c.Fix.Changes, func(c forecast.Change) bool { return c.Path == dir })
+	}
+	return d.isMoved[dir] || (d.Kafka != nil && slices.ContainsFunc(d.Kafka.Causes, moves))
+}
