@@ -161,6 +161,9 @@ func TestTLSRefused(t *testing.T) {
 				t.Errorf("handshake: %v", err)
 			}
 			log.waitFor(t, c.logged)
+			if callers := b.server.Callers.List(); len(callers) > 0 {
+				t.Errorf("an empty node would follow %v", callers)
+			}
 			b.server.rejections.all = map[string]bool{}
 			if _, err := Identify(t.Context(), testHost.Dial, b.Address, c.client); err == nil ||
 				!strings.Contains(err.Error(), want) {
