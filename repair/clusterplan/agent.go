@@ -172,6 +172,9 @@ func (a *Agent) status() *status {
 	}
 	a.mu.Unlock()
 	s.PeerAddress = address
+	if s.ClusterID == "" && len(s.Addresses) > 0 {
+		s.Contacts = a.findContacts()
+	}
 	s.Row = stats.NodeRow{
 		Node: cfg.NodeID(), State: s.State, Reason: s.Reason, Raft: unknown, WAL: unknown, Damage: unknown,
 		Process: a.token, Admin: describeAdminEndpoint(cfg, address),

@@ -49,13 +49,12 @@ func (a *Agent) survey(ctx context.Context, op operation, timeout time.Duration)
 	defer cancel()
 	s := &surveyor{agent: a, op: op, seen: map[string]bool{}, failures: map[string]error{}, ids: map[string]int32{}}
 	s.clusterID = a.findClusterID()
+	if s.directoryClusterID = s.clusterID; s.clusterID == "" {
+		s.directoryClusterID = a.findContacts().ClusterID
+	}
 	s.ask(ctx, "", a.call)
 	peers := a.opts.Config.Peers()
 	s.follow(ctx, peers)
-	// A node whose broker is not open has no metadata that names the others, and its list may be out of date.
-	if len(peers) > 0 && a.opts.Process.Describe().ClusterID == "" {
-		s.follow(ctx, a.listContacts())
-	}
 	s.calls.Wait()
 	// A contact is only a hint, so its silence does not show that the cluster lacks a node.
 	maps.DeleteFunc(s.failures, func(address string, _ error) bool {
@@ -79,7 +78,9 @@ type surveyor struct {
 	agent     *Agent
 	op        operation
 	clusterID string // empty if it is unknown
-	calls     sync.WaitGroup
+	// directoryClusterID is also known if the broker has never been open, but may then be that of a wrong volume.
+	directoryClusterID string
+	calls              sync.WaitGroup
 
 	mu       sync.Mutex // guards the fields below
 	seen     map[string]bool
@@ -123,6 +124,11 @@ func (s *surveyor) ask(ctx context.Context, address string, call callFunc) {
 		s.mu.Unlock()
 		if len(s.agent.opts.Config.Peers()) > 0 {
 			s.follow(ctx, slices.Collect(maps.Values(r.Status.Peers)))
+			// The contacts of another cluster's volume would lead to that cluster.
+			c := r.Status.Contacts
+			if address == "" || s.directoryClusterID == "" || c.ClusterID == s.directoryClusterID {
+				s.follow(ctx, c.Addresses)
+			}
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/condition"
-	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/raftdump"
 )
@@ -20,7 +19,8 @@ func (a *application) invite(ctx context.Context, p *planner) {
 		survivors = append(survivors, s.node)
 	}
 	if !a.isOffline {
-		a.tell(ctx, where(p.subjects, (*subject).startsEmpty), &request{Op: opInvite, Members: peerAddresses(survivors)})
+		empty := where(p.subjects, (*subject).startsEmpty)
+		a.tell(ctx, empty, &request{Op: opInvite, Members: peerAddresses(survivors)})
 	}
 }
 
@@ -44,30 +44,14 @@ func replaceStep(lost []int32, survivors []string) advice.Step {
 			condition.NameNodes(lost))
 }
 
-// readKnownAddresses returns the peer addresses of the other nodes that the directory has last known. isMember is
-// false if it has never belonged to a cluster of several nodes.
-func (d *directory) readKnownAddresses() (addresses []string, isMember bool) {
-	var marker datadir.Member
-	isMember, _ = datadir.ReadMarker(d.fs, d.path, datadir.MemberFile, &marker) // the addresses are only hints
-	return marker.OtherAddresses(), isMember
-}
-
-// listContacts returns the addresses beyond chronik.peers at which nodes of this cluster may run.
-func (a *Agent) listContacts() []string {
-	if known, isMember := a.dir.readKnownAddresses(); isMember {
-		return known // a caller may belong to another cluster
-	}
-	return a.opts.Callers.Addresses()
-}
-
 // announce stands in for the announcements of a member whose broker is closed.
 func (a *Agent) announce(ctx context.Context) {
-	known, isMember := a.dir.readKnownAddresses()
+	marker, isMember := a.dir.readMemberMarker()
 	self, addresses := a.opts.Process.Describe().PeerAddress, a.opts.Config.Peers()
 	if !isMember || len(addresses) == 0 {
 		return
 	}
-	addresses = append(addresses, known...)
+	addresses = append(addresses, marker.OtherAddresses()...)
 	slices.Sort(addresses)
 	addresses = where(slices.Compact(addresses), func(address string) bool { return address != self })
 	// A node that misses this call gets the next one.

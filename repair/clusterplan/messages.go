@@ -67,6 +67,7 @@ type status struct {
 	Staged      *datadir.StagedRecovery `json:"staged,omitempty"`
 	HaltedFor   string                  `json:"halted_for,omitempty"`   // the attempt, once the broker is closed
 	ApplyFailed string                  `json:"apply_failed,omitempty"` // why the node is retrying a decision
+	Contacts    contacts                `json:"contacts,omitzero"`      // set unless the broker is open
 	IsYoung     bool                    `json:"young,omitempty"`        // see firstElectionTime
 }
 

@@ -59,7 +59,7 @@ func (p *planner) planWithoutController(ctx context.Context) error {
 			p.survivors = d.ListPeerAddresses()
 			return p.planStartup(ctx, d, nodes)
 		default:
-			if len(p.survey.absent) > len(p.choice.Lost) {
+			if p.mayLackNodes() {
 				p.askForNodes(nil, "they have no usable metadata")
 				break
 			}
@@ -87,6 +87,11 @@ func (p *planner) restoreIdentities(ctx context.Context) error {
 			}
 		}
 	}
+	if isAlone {
+		if err := p.detectNewClusterID(ctx, p.subjects[0]); err != nil {
+			return err
+		}
+	}
 	known := where(p.subjects, func(s *subject) bool { return s.latest != nil && s.latest.Survivor != nil })
 	for _, s := range known {
 		p.ClusterID = s.latest.Survivor.ClusterID
@@ -96,7 +101,7 @@ func (p *planner) restoreIdentities(ctx context.Context) error {
 		return err
 	}
 	for _, s := range lacking() {
-		if p.ClusterID == "" && (len(p.survey.absent) > len(p.choice.Lost) || len(p.subjects) == 1) {
+		if p.ClusterID == "" && (p.mayLackNodes() || len(p.subjects) == 1) {
 			p.block("No directory that was examined says which cluster it belongs to.",
 				"start the other nodes, or give their directories too")
 			return nil
@@ -107,9 +112,23 @@ func (p *planner) restoreIdentities(ctx context.Context) error {
 	}
 	if p.ClusterID == "" && len(where(p.subjects, func(s *subject) bool { return s.has(stepIdentity) })) > 0 {
 		p.hasNewClusterID = true
+	}
+	if p.hasNewClusterID {
 		p.note("No disk has the cluster's ID, so the cluster gets a new one.")
 	}
 	return nil
+}
+
+// detectNewClusterID sets hasNewClusterID if the repair of a single node's identity finds the ID in no file. Each draft
+// of that repair then draws another one.
+func (p *planner) detectNewClusterID(ctx context.Context, s *subject) error {
+	if !s.has(stepRepair) || s.latest.Survivor == nil {
+		return nil
+	}
+	drawn := s.latest.Survivor.ClusterID
+	err := p.examine(ctx, s)
+	p.hasNewClusterID = s.latest.Survivor != nil && s.latest.Survivor.ClusterID != drawn
+	return err
 }
 
 // adoptIdentity adds the step that makes a directory a member of the cluster again. known are the nodes that have kept
@@ -198,12 +217,29 @@ func (p *planner) blockOnNode(s *subject) {
 	p.block(fmt.Sprintf("On %s: %s", s, l.Diagnosis.Diagnosis), fmt.Sprintf("on %s: %s", s, l.Next))
 }
 
+// listSilentAddresses returns the addresses without a response, except those of nodes that have left the cluster.
+func (p *planner) listSilentAddresses() (addresses []string) {
+	for _, row := range p.survey.absent {
+		if row.Node >= 0 || !p.survey.isFormer(row.Address) {
+			addresses = append(addresses, row.Address)
+		}
+	}
+	return addresses
+}
+
+// mayLackNodes reports whether more nodes are silent than the operator has declared lost.
+func (p *planner) mayLackNodes() bool { return len(p.listSilentAddresses()) > len(p.choice.Lost) }
+
 // askForNodes ends the planning, because nodes that were not examined may be intact.
 func (p *planner) askForNodes(notExamined []int32, obstacle string) {
 	missing := where(notExamined, func(id int32) bool {
 		return p.survey.find(id) == nil && !slices.Contains(p.choice.Lost, id)
 	})
 	names, next := "a further node", "start it; "+waitHint
+	if silent := p.listSilentAddresses(); len(silent) > 0 {
+		next += "; nothing responds at " + strings.Join(silent, ", ") + ", so if a node there was removed or is " +
+			"permanently lost, give its ID to --lost"
+	}
 	if len(missing) > 0 {
 		names = condition.NameNodes(missing)
 		next = "start " + names + "; " + waitHint
@@ -234,7 +270,7 @@ func (p *planner) recoverQuorum(ctx context.Context, d *clusterdoctor.Diagnosis)
 	missing := where(d.NotExamined, func(id int32) bool {
 		return p.survey.find(id) == nil && !slices.Contains(p.choice.Lost, id)
 	})
-	if len(missing) > len(unnamed) || (a.Loss.All && len(p.survey.absent) > len(p.choice.Lost)) {
+	if len(missing) > len(unnamed) || (a.Loss.All && p.mayLackNodes()) {
 		p.askForNodes(d.NotExamined, a.Obstacle)
 		return nil
 	}

@@ -78,7 +78,8 @@ func TestLostNodesJoinRecoveredCluster(t *testing.T) {
 	runGrown(t, []int{1}, func(in *incident) {
 		in.loseFirstThree()
 		in.recover(" --lost 1,2,3")
-		in.w.Must(checkContains(strings.Join(in.transcript, "\n"), "chronik serve --config FILE --set "+in.peersOf(4, 5)))
+		in.w.Must(checkContains(strings.Join(in.transcript, "\n"),
+			"chronik serve --config FILE --set "+in.peersOf(4, 5)))
 		for _, m := range in.Machines[3:] {
 			m.Stop()
 			m.Settings = []string{in.peersOf(4, 5)}
@@ -188,7 +189,8 @@ func TestSurvivorsOutlastSecondCluster(t *testing.T) {
 			w.Helper()
 			time.Sleep(10 * time.Second)
 			for _, id := range []int{1, 4, 5} {
-				w.Must(checkContains(in.runAt(id, "cluster status").Output(), append(texts, "broken", "two clusters")...))
+				w.Must(checkContains(in.runAt(id, "cluster status").Output(),
+					append(texts, "broken", "two clusters")...))
 			}
 		}
 		const emptyYounger = "has no records: stop its nodes 1, 2 and 3"
@@ -244,5 +246,41 @@ func TestRejoinWithStalePeers(t *testing.T) {
 		in.remove(in.node(5), "raft/hardstate.*")
 		in.node(5).Start()
 		in.w.Must(awaitReady(in.Machines[4:]))
+	})
+}
+
+// Only nodes whose brokers cannot open know the added nodes, which do not call the coordinator.
+func TestRecoverFindsNodesThroughOthers(t *testing.T) {
+	runGrown(t, []int{3}, func(in *incident) {
+		in.crash()
+		for _, m := range in.Machines {
+			in.remove(m, "raft/hardstate.*")
+			if m.NodeID != 3 {
+				in.remove(m, "member.json")
+			}
+		}
+		in.restart()
+		text, _ := in.plan("chronik recover --admin " + in.node(1).Address(world.AdminPort))
+		in.w.Must(checkContains(text, "nodes 1, 2, 3, 4 and 5: continue"))
+	})
+}
+
+// A removed node that is still listed does not block a recovery without metadata, but a silent member does.
+func TestRecoverIgnoresRemovedPeer(t *testing.T) {
+	runGrown(t, []int{1, 2, 3}, func(in *incident) {
+		in.node(2).Stop()
+		in.MustRun("cluster remove-node 2 --force --yes")
+		in.RemoveMachine(in.node(2))
+		in.crash()
+		for _, m := range in.Machines {
+			in.remove(m, "raft")
+		}
+		for _, m := range in.Machines[1:] {
+			m.Start()
+		}
+		time.Sleep(15 * time.Second)
+		in.w.Must(checkContains(in.Run("recover").Stdout, "start node 1"))
+		in.restart()
+		in.plan(in.recoverLine())
 	})
 }
