@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/walinspect/forecast"
+	"chronik.dev/chronik/walinspect/zookeeper"
 )
 
 // entitySettings has the dynamic settings of a topic, broker, client, user or IP address in ZooKeeper.
@@ -29,10 +30,10 @@ type entitySettings struct {
 func (s *entitySettings) path() string { return path.Join("/config", s.entityType, s.name) }
 
 // loadSettings returns the settings of an entity, and keeps them for checkDynamicSettings if one is invalid.
-func (e *exam) loadSettings(z *zooKeeper, entityType, name string) (map[string]string, error) {
+func (e *exam) loadSettings(z *zookeeper.Client, entityType, name string) (map[string]string, error) {
 	s := entitySettings{entityType: entityType, name: name, values: map[string]string{}}
 	var stored struct{ Config map[string]json.RawMessage }
-	if _, err := z.read(s.path(), &stored); err != nil {
+	if _, err := z.Read(s.path(), &stored); err != nil {
 		return nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored.Config)) {
@@ -55,7 +56,7 @@ func (e *exam) loadSettings(z *zooKeeper, entityType, name string) (map[string]s
 
 // loadOtherSettings reads the settings of the entities that are not topics. A failure does not end the examination,
 // because a secured ZooKeeper lets only Kafka read those of brokers and users.
-func (e *exam) loadOtherSettings(z *zooKeeper) {
+func (e *exam) loadOtherSettings(z *zookeeper.Client) {
 	for _, entityType := range []string{"brokers", "clients", "users", "ips"} {
 		if err := e.loadSettingsBelow(z, entityType, ""); errors.Is(err, zk.ErrNoAuth) {
 			e.leaveUnchecked("the dynamic settings of %s, to which ZooKeeper denies access", entityType)
@@ -65,8 +66,8 @@ func (e *exam) loadOtherSettings(z *zooKeeper) {
 	}
 }
 
-func (e *exam) loadSettingsBelow(z *zooKeeper, entityType, parent string) error {
-	names, err := z.list(path.Join("config", entityType, parent))
+func (e *exam) loadSettingsBelow(z *zookeeper.Client, entityType, parent string) error {
+	names, err := z.List(path.Join("config", entityType, parent))
 	for _, name := range names {
 		if err == nil {
 			_, err = e.loadSettings(z, entityType, path.Join(parent, name))

@@ -1,16 +1,11 @@
 package kafkadoctor
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"log"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/go-zookeeper/zk"
 
@@ -19,17 +14,8 @@ import (
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/walinspect/forecast"
 	"chronik.dev/chronik/walinspect/kraft"
-	"chronik.dev/chronik/walinspect/records"
+	"chronik.dev/chronik/walinspect/zookeeper"
 )
-
-// zooKeeperTimeout limits the wait for a session, and for each response.
-const zooKeeperTimeout = 5 * time.Second
-
-// zooKeeper reads Kafka's nodes in ZooKeeper. It never writes.
-type zooKeeper struct {
-	conn *zk.Conn
-	root string
-}
 
 // askZooKeeper loads the cluster ID, the topics and the dynamic settings. It connects only to a ZooKeeper in
 // settings that the operator has named.
@@ -45,9 +31,9 @@ func (e *exam) askZooKeeper() {
 		e.leaveUnchecked("%sgive --config a copy of the settings with a port of ZooKeeper that needs no TLS", what)
 		return
 	}
-	z, err := dialZooKeeper(address)
+	z, err := zookeeper.Dial(address)
 	if err == nil {
-		defer z.conn.Close()
+		defer z.Close()
 		err = e.loadFromZooKeeper(z)
 	}
 	if err != nil {
@@ -60,66 +46,15 @@ func (e *exam) askZooKeeper() {
 	}
 }
 
-// dialZooKeeper opens a session. address has the syntax of zookeeper.connect.
-func dialZooKeeper(address string) (*zooKeeper, error) {
-	hosts, root, _ := strings.Cut(address, "/")
-	servers := strings.Split(strings.ReplaceAll(hosts, " ", ""), ",")
-	conn, _, err := zk.Connect(servers, 2*zooKeeperTimeout, zk.WithLogger(log.New(io.Discard, "", 0)))
+func (e *exam) loadFromZooKeeper(z *zookeeper.Client) error {
+	id, err := z.ReadClusterID()
 	if err != nil {
-		return nil, err
-	}
-	// A request fails as soon as every server has been tried.
-	answered := make(chan error, 1)
-	go func() {
-		_, _, err := conn.Exists("/")
-		answered <- err
-	}()
-	select {
-	case err = <-answered:
-	case <-time.After(zooKeeperTimeout):
-		err = errors.New("no response")
-	}
-	if err != nil {
-		go conn.Close() // it waits a second for a server that does not respond
-		return nil, err
-	}
-	return &zooKeeper{conn, "/" + root}, nil
-}
-
-// read decodes the JSON in a node, and reports whether the node exists.
-func (z *zooKeeper) read(name string, into any) (found bool, err error) {
-	data, _, err := z.conn.Get(path.Join(z.root, name))
-	if errors.Is(err, zk.ErrNoNode) {
-		return false, nil
-	}
-	if err == nil && len(data) > 0 {
-		err = json.Unmarshal(data, into)
-	}
-	if err != nil {
-		return false, fmt.Errorf("%s: %w", name, err)
-	}
-	return true, nil
-}
-
-// list returns the sorted names of a node's children. A node that does not exist has none.
-func (z *zooKeeper) list(name string) ([]string, error) {
-	children, _, err := z.conn.Children(path.Join(z.root, name))
-	if err != nil && !errors.Is(err, zk.ErrNoNode) {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	slices.Sort(children)
-	return children, nil
-}
-
-func (e *exam) loadFromZooKeeper(z *zooKeeper) error {
-	var identity struct{ ID string }
-	if _, err := z.read("cluster/id", &identity); err != nil {
 		return err
 	}
-	e.cluster.id = identity.ID
+	e.cluster.id = id
 	e.preferZooKeeperID()
 	e.isRegistered = map[int32]bool{}
-	topics, err := z.list("brokers/topics")
+	topics, err := z.List("brokers/topics")
 	if err != nil {
 		return err
 	}
@@ -143,11 +78,11 @@ func (e *exam) loadFromZooKeeper(z *zooKeeper) error {
 }
 
 // loadSoleReplicas finds the partitions that only this broker has, among the topics without any directory here.
-func (e *exam) loadSoleReplicas(z *zooKeeper, topics []string) error {
+func (e *exam) loadSoleReplicas(z *zookeeper.Client, topics []string) error {
 	if e.Node.ClusterID != "" && e.Node.ClusterID != e.cluster.id {
 		return nil
 	}
-	deleted, err := z.list("admin/delete_topics")
+	deleted, err := z.List("admin/delete_topics")
 	if err != nil {
 		return err
 	}
@@ -161,7 +96,7 @@ func (e *exam) loadSoleReplicas(z *zooKeeper, topics []string) error {
 				continue
 			}
 			// A partition without a state has never had a leader, and so no directory.
-			hasState, err := z.read(fmt.Sprintf("brokers/topics/%s/partitions/%d/state", name, number), &struct{}{})
+			hasState, err := z.Read(fmt.Sprintf("brokers/topics/%s/partitions/%d/state", name, number), &struct{}{})
 			if err != nil {
 				return err
 			}
@@ -175,7 +110,7 @@ func (e *exam) loadSoleReplicas(z *zooKeeper, topics []string) error {
 }
 
 // loadPartition reads the state of a partition that has a directory here.
-func (e *exam) loadPartition(z *zooKeeper, topic string, number int32) error {
+func (e *exam) loadPartition(z *zookeeper.Client, topic string, number int32) error {
 	if t := e.cluster.allTopics[topic]; t != nil {
 		e.cluster.topics[topic] = t
 	}
@@ -187,26 +122,19 @@ func (e *exam) loadPartition(z *zooKeeper, topic string, number int32) error {
 		Epoch int32 `json:"leader_epoch"`
 		ISR   []int32
 	}
-	_, err := z.read(fmt.Sprintf("brokers/topics/%s/partitions/%d/state", topic, number), &state)
+	_, err := z.Read(fmt.Sprintf("brokers/topics/%s/partitions/%d/state", topic, number), &state)
 	p.LeaderEpoch = state.Epoch
 	p.ISR = state.ISR
 	return err
 }
 
-func (e *exam) loadTopic(z *zooKeeper, name string) error {
-	var assignment struct {
-		ID         records.UUID `json:"topic_id"`
-		Partitions map[uint32][]int32
-	}
-	if found, err := z.read("brokers/topics/"+name, &assignment); !found {
+func (e *exam) loadTopic(z *zookeeper.Client, name string) error {
+	topic, err := z.ReadTopic(name)
+	if topic == nil {
 		return err
 	}
-	topic := &kraft.Topic{Name: name, ID: assignment.ID}
-	for number, replicas := range assignment.Partitions {
-		if number < kraft.MaxPartitions {
-			topic.Partition(int32(number)).Replicas = replicas
-		}
-		if err := e.loadBrokers(z, replicas); err != nil {
+	for _, p := range topic.Partitions {
+		if err := e.loadBrokers(z, p.Replicas); err != nil {
 			return err
 		}
 	}
@@ -217,10 +145,10 @@ func (e *exam) loadTopic(z *zooKeeper, name string) error {
 }
 
 // loadBrokers finds out which of some brokers are running.
-func (e *exam) loadBrokers(z *zooKeeper, ids []int32) (err error) {
+func (e *exam) loadBrokers(z *zookeeper.Client, ids []int32) (err error) {
 	for _, id := range ids {
 		if _, isKnown := e.isRegistered[id]; !isKnown && err == nil {
-			e.isRegistered[id], err = z.read(fmt.Sprintf("brokers/ids/%d", id), &struct{}{})
+			e.isRegistered[id], err = z.Read(fmt.Sprintf("brokers/ids/%d", id), &struct{}{})
 		}
 	}
 	return err
