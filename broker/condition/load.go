@@ -2,6 +2,7 @@ package condition
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"chronik.dev/chronik/internal/advice"
@@ -124,4 +125,17 @@ func (g Group) problems(node int32) (all []Condition) {
 		all[i].Group = g.Name
 	}
 	return all
+}
+
+// WithKafkaFiles returns the problems of a node that lacks disk space, and still has the files that Apache Kafka has
+// left in dir. Releasing them frees space without deleting any topic.
+func WithKafkaFiles(all []Condition, node int32, dir string, bytes int64) []Condition {
+	text := "the disk is filling up"
+	if i := slices.IndexFunc(all, func(c Condition) bool { return c.Kind == DiskLow }); i >= 0 {
+		text = all[i].Text
+		all = slices.Delete(all, i, i+1)
+	}
+	next := advice.Command("takeover release", dir).Because("unless you may go back to Kafka, run on node %d", node)
+	return append(all, New(DiskLow, node, 1, next, "%s; the old files of Apache Kafka take %s", text,
+		humanize.Size(bytes)))
 }

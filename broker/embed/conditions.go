@@ -19,6 +19,9 @@ import (
 func (s *server) conditions() []condition.Condition {
 	all := slices.Concat(s.addresses.conditions(), s.load().Problems(s.broker.NodeID()),
 		condition.Unjoined(s.formation.unjoined(s.broker.Image())))
+	if condition.Has(all, condition.DiskLow) || s.broker.DiskFullReason() != "" {
+		all = s.addKafkaFiles(all)
+	}
 	if s.kafka != nil {
 		all = append(all, s.kafka.Conditions()...)
 	}

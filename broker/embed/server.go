@@ -56,6 +56,8 @@ type server struct {
 	signaled    <-chan struct{}
 	auditMu     waitlock.Mutex // held while the audit log is opened
 	acceptLoops int            // accept loops whose result has not been received yet
+
+	kafkaFiles kafkaFiles
 }
 
 func newServer(n *Node) *server {

@@ -33,6 +33,12 @@ func (st *Status) advise(meta *kadm.Metadata) {
 	st.adviseLeaderless(meta)
 	st.noteLostKafkaBrokers(meta)
 	if len(st.FullDisks) > 0 {
+		// A node may know of space that can be freed without deleting a topic, such as the old files of Apache Kafka.
+		for _, c := range st.Conditions {
+			if c.Kind == condition.DiskLow {
+				st.add(c.Next)
+			}
+		}
 		st.add(condition.FreeSpaceStep(st.FullDisks...))
 	} else if len(missing)+len(st.Unreachable)+len(st.Blocked) == 0 && len(st.UnderReplicated) > len(st.Throttled) &&
 		!hasFailedDirs && !condition.Has(st.Conditions, condition.ReassignmentStalled) &&
