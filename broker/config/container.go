@@ -25,6 +25,9 @@ func (c *Config) TakesOverDamaged() bool {
 // KafkaMetadataDir returns metadata.log.dir, which only a takeover uses.
 func (c *Config) KafkaMetadataDir() string { return c.ignored["metadata.log.dir"].text }
 
+// KafkaZooKeeper returns the setting zookeeper.NAME, which only a takeover uses.
+func (c *Config) KafkaZooKeeper(name string) string { return c.ignored["zookeeper."+name].text }
+
 // VolumePaths returns chronik.volume.paths.
 func (c *Config) VolumePaths() []string { return splitList(c.text("chronik.volume.paths")) }
 

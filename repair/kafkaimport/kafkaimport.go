@@ -49,6 +49,8 @@ type Options struct {
 	IsTakeover bool
 	// NeedsACLs means that the node of a takeover allows everything that has no ACL, so it must not lose any.
 	NeedsACLs bool
+	// Settings are those of the node of a takeover, which were Kafka's. nil means the defaults.
+	Settings *config.Config
 }
 
 // Report is the result of Run.
@@ -105,6 +107,7 @@ type importer struct {
 	plans     []*logPlan // ordered by topic and partition
 	decisions decisions
 
+	rejectedRule   string // a setting that decides which records are deleted, and that chronik does not accept
 	clusterConfigs map[string]string
 	defaults       *config.Config
 	topics         map[string]*metadata.Topic
@@ -155,6 +158,7 @@ func Preview(o Options) (*replay.Preview, error) {
 // planImport does the part of an import that only reads.
 func planImport(o Options, started time.Time) (*importer, error) {
 	o.FS = cmp.Or(o.FS, vfs.OS)
+	o.Settings = cmp.Or(o.Settings, config.New())
 	o.Out = filepath.Clean(o.Out)
 	im := &importer{Options: o, source: vfs.ReadOnly(o.FS, func(int) {}), started: started, now: started.UnixMilli()}
 	im.report = &Report{

@@ -28,7 +28,8 @@ type cluster struct {
 // sourceTopic is a topic of the Kafka cluster.
 type sourceTopic struct {
 	*kraft.Topic
-	guessed bool // only its directories are known
+	guessed  bool // only its directories are known
+	hasNewID bool // its directories have no topic ID
 
 	mayBeCompacted bool // gaps between its offsets are no losses
 }
@@ -53,8 +54,12 @@ func (im *importer) readCluster() error {
 	replicas := im.replicas[kraftLog]
 	delete(im.replicas, kraftLog)
 	if len(replicas) == 0 {
-		im.note("no directory has a KRaft log (%s), so topic settings, ACLs, quotas and users are unknown, and "+
-			"the topics are those that have a directory", kraftLog)
+		unknown := "topic settings, ACLs, quotas and users"
+		if im.Settings.KafkaZooKeeper("connect") != "" {
+			unknown = "ACLs, quotas and users"
+		}
+		im.note("no directory has a KRaft log (%s), so %s are unknown, and the topics are those that have a directory",
+			kraftLog, unknown)
 		return nil
 	}
 	replicas = im.keepMainHistory(replicas)

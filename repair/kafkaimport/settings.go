@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -35,7 +36,7 @@ func (im *importer) convertTopics(sources map[string]*sourceTopic) {
 	if _, known := im.clusterConfigs[retentionKey]; !known && !im.IsTakeover {
 		im.clusterConfigs[retentionKey], im.report.RetentionUnknown = "-1", true
 	}
-	im.defaults = config.New().WithDynamic(im.clusterConfigs, nil)
+	im.defaults = im.Settings.WithDynamic(im.clusterConfigs, nil)
 	if im.keepsEverything() {
 		im.note("retention and compaction are turned off for all topics, because the directories lack a complete KRaft " +
 			"log of most controllers, so the settings may be outdated")
@@ -101,8 +102,10 @@ func (im *importer) convertSettings(source *sourceTopic) map[string]string {
 		im.note("topic %s has an empty cleanup.policy, with which Kafka keeps everything; it gets unlimited retention",
 			t.Name)
 	}
-	// The policy may be in server.properties.
-	mayInheritCompaction := !hasPolicy && t.WasCleaned
+	// The policy may be in server.properties, which only a takeover knows. No default settles the policy of a topic
+	// whose own settings are unknown.
+	_, _, setAt, _ := im.Settings.Origin(defaultPolicyKey)
+	mayInheritCompaction := t.WasProbablyCompacted() && (source.guessed || (!hasPolicy && setAt == ""))
 	source.mayBeCompacted = !source.guessed && (mayInheritCompaction || im.defaults.Topic(t.Known).Compact)
 	if !im.keepsEverything() && !mayInheritCompaction {
 		return t.Known
@@ -128,6 +131,10 @@ func (im *importer) wasCleaned(t *sourceTopic) bool {
 	return false
 }
 
+// deletionRule matches the settings of topics and brokers without which a default may delete more records.
+var deletionRule = regexp.MustCompile(
+	`^(log\.(cleaner\.)?)?(cleanup\.policy|retention\.\w+|delete\.retention\.ms|min\.compaction\.lag\.ms)$`)
+
 // acceptSettings returns the settings of a resource that check accepts, and notes the names of the others. Their values
 // are not shown, because they may be passwords.
 func (im *importer) acceptSettings(of kraft.Resource, owner string, check func([]config.Op) error) map[string]string {
@@ -141,6 +148,9 @@ func (im *importer) acceptSettings(of kraft.Resource, owner string, check func([
 			accepted[key] = all[key]
 		default:
 			rejected = append(rejected, key)
+			if deletionRule.MatchString(key) {
+				im.rejectedRule = key + " of " + owner
+			}
 		}
 	}
 	if len(rejected) > 0 {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/kafkadir"
@@ -29,7 +30,8 @@ func quotaRecord(user string, value float64) []byte {
 }
 
 func TestOddSettingsAreNamed(t *testing.T) {
-	im := &importer{Options: Options{NodeID: 1}, cluster: newCluster(), report: &Report{Identity: newIdentity(1)}}
+	options := Options{NodeID: 1, Settings: config.New()}
+	im := &importer{Options: options, cluster: newCluster(), report: &Report{Identity: newIdentity(1)}}
 	// A migration from ZooKeeper has turned default entities into empty names (KAFKA-16411).
 	for user, value := range map[string]float64{"": 5, "infinite": math.Inf(1), "nan": math.NaN(), "plain": 5} {
 		must(t, im.cluster.Apply(quotaRecord(user, value)))

@@ -65,6 +65,7 @@ func (im *importer) matchReplicas() (map[string]*sourceTopic, error) {
 			delete(topics, name)
 		} else if t.ID == [16]byte{} {
 			rand.Read(t.ID[:]) // Kafka has topic IDs since release 2.8
+			t.hasNewID = true
 		}
 	}
 	return topics, nil

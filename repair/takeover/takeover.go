@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/advice"
@@ -30,6 +31,7 @@ type Options struct {
 	MetadataDir string // Kafka's metadata.log.dir, or ""; it is only read
 	NodeID      int32
 	SkipDamaged bool
+	Settings    *config.Config          // as for kafkaimport.Options
 	NeedsACLs   bool                    // as for kafkaimport.Options
 	Progress    func(done, total int64) // as for kafkaimport.Options
 }
@@ -72,7 +74,7 @@ func run(o Options) (*kafkaimport.Report, error) {
 	}
 	report, err := kafkaimport.Run(kafkaimport.Options{
 		FS: o.FS, Dirs: dirs, Out: scratch, NodeID: o.NodeID, SkipDamaged: o.SkipDamaged,
-		Progress: o.Progress, IsTakeover: true, NeedsACLs: o.NeedsACLs,
+		Progress: o.Progress, IsTakeover: true, NeedsACLs: o.NeedsACLs, Settings: o.Settings,
 	})
 	if err != nil {
 		return nil, err

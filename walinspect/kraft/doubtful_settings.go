@@ -63,13 +63,18 @@ func (t DoubtfulTopic) Settings() map[string]string {
 	return settings
 }
 
+// WasProbablyCompacted reports whether the topic has no known policy, and its files or its name suggest compaction.
+func (t DoubtfulTopic) WasProbablyCompacted() bool {
+	return t.Known[policyKey] == "" && (t.WasCleaned || (t.Known == nil && usuallyCompacted.MatchString(t.Name)))
+}
+
 // DescribeReversal returns a sentence with the command that gives the topic its likely settings back, or "" if nothing
 // shows what they were. That command lets a broker delete records, so it must never be printed as the next step.
 func (t DoubtfulTopic) DescribeReversal(scope advice.Scope) string {
 	if IsInternalTopic(t.Name) {
 		return ""
 	}
-	if t.Known[policyKey] == "" && (t.WasCleaned || (t.Known == nil && usuallyCompacted.MatchString(t.Name))) {
+	if t.WasProbablyCompacted() {
 		return fmt.Sprintf("Topic %s was probably compacted. If you know that it was, run: %s", t.Name,
 			scope.Command("config set", "topic", t.Name, policyKey+"=compact"))
 	}

@@ -5,7 +5,9 @@ package kraft
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"chronik.dev/chronik/walinspect/records"
 )
@@ -120,6 +122,12 @@ var brokerDefaults = map[string]string{
 	"segment.ms":                "log.roll.ms",
 
 	"unclean.leader.election.enable": "unclean.leader.election.enable",
+}
+
+// IsTopicDefault reports whether a setting of a broker applies to the logs of its topics.
+func IsTopicDefault(key string) bool {
+	return strings.HasPrefix(key, "log.") || strings.HasPrefix(key, "compression.") ||
+		slices.Contains(slices.Collect(maps.Values(brokerDefaults)), key)
 }
 
 // TopicConfig returns a setting of a topic, or else the dynamic default of all brokers for it, or else "".
