@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -125,6 +126,9 @@ func isEmpty(fsys vfs.FS, path string) bool {
 	if info, err := datadir.Inspect(vfs.ReadOnly(fsys, nil), path); err == nil {
 		running, _ := datadir.IsLocked(fsys, path)
 		return info.Bootstrapping && !running
+	}
+	if volume.Classify(fsys, path).HasLostData() {
+		return true
 	}
 	entries, err := fsys.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {

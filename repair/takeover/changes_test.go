@@ -20,6 +20,8 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/repair/replay"
+	"chronik.dev/chronik/repair/safeguard"
+	"chronik.dev/chronik/test/kafkafixture"
 )
 
 const (
@@ -29,9 +31,13 @@ const (
 
 // writeSegment gives a partition of Kafka a segment with two records.
 func writeSegment(t *testing.T, disk *vfstest.Mem, partition string, base int64) {
+	writeSegmentAt(t, disk, partition, base, time.Now().Add(time.Hour))
+}
+
+func writeSegmentAt(t *testing.T, disk *vfstest.Mem, partition string, base int64, at time.Time) {
 	b := batch.NewBuilder(0)
 	for range 2 {
-		b.Append(time.Now().Add(time.Hour).UnixMilli(), nil, []byte("later"), nil)
+		b.Append(at.UnixMilli(), nil, []byte("later"), nil)
 	}
 	raw, err := b.Bytes(base, 0, -1, -1, -1)
 	must(t, errors.Join(err, vfs.MkdirAll(disk, partition)))
@@ -44,14 +50,19 @@ func loadTakenOver(t *testing.T, hasOldRecord bool, prepare func(*vfstest.Mem)) 
 	prepare(disk)
 	_, err := Run(Options{FS: disk, Dir: dir, NodeID: 1, SkipDamaged: true})
 	must(t, err)
-	if v := volume.Classify(disk, dir); hasOldRecord {
-		r, err := v.ReadRecord()
-		must(t, err)
-		r.Sources = nil
-		must(t, v.WriteRecord(r))
+	if hasOldRecord {
+		makeRecordOld(t, disk)
 	}
 	disk.SetClock(func() time.Time { return time.Now().Add(time.Hour) })
 	return disk
+}
+
+func makeRecordOld(t *testing.T, disk vfs.FS) {
+	v := volume.Classify(disk, dir)
+	r, err := v.ReadRecord()
+	must(t, err)
+	r.Sources = nil
+	must(t, v.WriteRecord(r))
 }
 
 func unchanged(*vfstest.Mem) {}
@@ -252,4 +263,62 @@ func TestMixedVolumeCanBeSeparated(t *testing.T) {
 	must(t, release(disk, nil))
 	_, err := replay.PreviewDir(replay.DirOptions{FS: disk, Dir: target, Out: "/out"})
 	must(t, err)
+}
+
+// The safeguard does not rely on the comparison, which a wrong record misleads here.
+func TestSafeguardRejectsWrongPlans(t *testing.T) {
+	disk := loadTakenOver(t, false, unchanged)
+	writeSegment(t, disk, jobs, 6)
+	v := volume.Classify(disk, dir)
+	r, err := v.ReadRecord()
+	must(t, err)
+	r.Sources, _, err = v.ReadSources()
+	must(t, errors.Join(err, v.WriteRecord(r)))
+	if err := release(disk, nil); !errors.Is(err, safeguard.ErrUnstatedLoss) || v.IsReleased() {
+		t.Errorf("the release returns %v", err)
+	}
+
+	disk = loadTakenOver(t, false, unchanged)
+	u, err := PlanUndo(disk, dir, nil)
+	must(t, err)
+	defer u.Close()
+	must(t, vfs.RemoveAll(disk, jobs))
+	if err := u.Apply(); !errors.Is(err, safeguard.ErrUnstatedLoss) || !kafkadir.IsTakenOver(disk, dir) {
+		t.Errorf("the undo returns %v", err)
+	}
+}
+
+func TestUndoNamesQuarantine(t *testing.T) {
+	disk := loadTakenOver(t, false, unchanged)
+	writeSegment(t, disk, dir+"/chronik.data/quarantine/orders-0", 0)
+	u, err := PlanUndo(disk, dir, nil)
+	must(t, err)
+	must(t, errors.Join(u.Apply(), u.Close()))
+	if len(u.Uncopied) != 1 || u.Uncopied[0].Log != "quarantine/orders-0" {
+		t.Errorf("the undo names %v", u.Uncopied)
+	}
+}
+
+// The broker was killed, and has compacted topics, deleted records and open transactions. A copy of the volume has new
+// modification times.
+func TestCopiedVolumeWithHistory(t *testing.T) {
+	disk := kafkafixture.Load(t, "../../testdata/kafka-cluster.zip")
+	must(t, disk.Rename("/kafka1", dir))
+	must(t, vfs.RemoveAll(disk, dir+"/"+kafkadir.MetadataDir))
+	must(t, takeOver(disk))
+	for _, hasOldRecord := range []bool{false, true} {
+		if hasOldRecord {
+			makeRecordOld(t, disk)
+		}
+		for _, end := range []func(vfs.FS) error{undo, func(fsys vfs.FS) error { return release(fsys, nil) }} {
+			copied := vfstest.NewMem(1)
+			copied.SetClock(func() time.Time { return time.Now().Add(time.Hour) })
+			for _, file := range disk.Files() {
+				content, err := disk.Bytes(file)
+				must(t, errors.Join(err, vfs.MkdirAll(copied, filepath.Dir(file))))
+				must(t, vfs.WriteUnsynced(copied, file, content))
+			}
+			must(t, end(copied))
+		}
+	}
 }

@@ -22,6 +22,7 @@ type Conflict struct {
 	Diagnosis string
 	Evidence  []string // the changes, and the topics of each side
 	Next      []advice.Step
+	IsChoice  bool // the steps exclude each other, and none is preferable
 }
 
 // Err returns the conflict as the error of a command.
@@ -85,7 +86,8 @@ func DescribeMixed(fsys vfs.FS, v *volume.Volume) *Conflict {
 
 func describeChanged(fsys vfs.FS, v *volume.Volume, compared volume.Comparison) *Conflict {
 	c := &Conflict{
-		Code: "changed-volume",
+		Code:     "changed-volume",
+		IsChoice: true,
 		Diagnosis: fmt.Sprintf("The files of Apache Kafka in %s have changed since the takeover, and only one side can "+
 			"continue. To keep both, copy the directory with 'cp -a' first, and choose the other side in the copy.", v.Path),
 	}
@@ -98,8 +100,8 @@ func describeChanged(fsys vfs.FS, v *volume.Volume, compared volume.Comparison) 
 	}
 	c.Evidence = slices.Concat(limitLines(changes), describeSide(fsys, v.Data, walinspect.Chronik, isChanged),
 		describeSide(fsys, v.Path, walinspect.Kafka, isChanged))
-	if !v.HasLostData() {
-		c.Next = append(c.Next, acceptLoss("takeover release", v, countAdded(compared)).
+	if r, err := newRelease(fsys, v, compared); err == nil && !v.HasLostData() {
+		c.Next = append(c.Next, acceptLoss("takeover release", v, r.countLoss()).
 			Because("to continue with the node's data, and delete Kafka's files"))
 	}
 	if v.IsReleased() || isMember(fsys, v) {
@@ -111,7 +113,7 @@ func describeChanged(fsys vfs.FS, v *volume.Volume, compared volume.Comparison) 
 	if err := u.listWritten(); err != nil {
 		u.Unknown = err.Error()
 	}
-	c.Next = append(c.Next, acceptLoss("takeover undo", v, u.loss()).
+	c.Next = append(c.Next, acceptLoss("takeover undo", v, u.countLoss()).
 		Because("to continue with Kafka's files, and delete the data of the stopped node"))
 	return c
 }

@@ -35,17 +35,6 @@ func acceptLoss(verb string, v *volume.Volume, loss int64) advice.Step {
 	return advice.Command(verb, v.Path).Flag("--accept-loss", repair.LossText(loss))
 }
 
-// countAdded returns the number of offsets that Kafka has written since the takeover, or finding.LossUnknown.
-func countAdded(compared volume.Comparison) (count int64) {
-	if compared.Unknown != nil {
-		return finding.LossUnknown
-	}
-	for _, c := range compared.Changes {
-		count += c.Added.Len()
-	}
-	return count
-}
-
 // verifyKeptSide returns the first damage that may have cost records on the side that continues. isStated, which
 // may be nil, selects the findings whose loss is already counted.
 func verifyKeptSide(fsys vfs.FS, dir string, format walinspect.Format, isStated func(*finding.Finding) bool) error {

@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"cmp"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -10,8 +11,11 @@ import (
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/volume"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/safeguard"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -29,7 +33,11 @@ type Release struct {
 	Bytes int64    `json:"bytes"`
 	// Kept lists the partition directories that stay, because the takeover has not copied their records.
 	Kept []string `json:"kept"`
+	// Uncopied lists the logs that the node no longer has, for example because their topics were deleted.
+	Uncopied []safeguard.Claim `json:"uncopied,omitempty"`
 
+	account
+	missing  int64 // the offsets in Uncopied that the node should have
 	fsys     vfs.FS
 	volume   *volume.Volume
 	compared volume.Comparison
@@ -52,16 +60,40 @@ func PlanRelease(fsys vfs.FS, path string, accepted *int64) (*Release, error) {
 	if err := kafkadir.CheckStopped(fsys, v.Path); err != nil {
 		return nil, err
 	}
-	r := &Release{Dir: v.Path, Names: []string{}, Kept: []string{}, fsys: fsys, volume: v, compared: v.Compare()}
-	if err := r.checkNodeFiles(accepted); err != nil {
+	r, err := newRelease(fsys, v, v.Compare())
+	if err != nil {
 		return nil, err
 	}
-	return r, r.listFiles()
+	return r, r.checkNodeFiles(accepted)
+}
+
+func newRelease(fsys vfs.FS, v *volume.Volume, compared volume.Comparison) (*Release, error) {
+	r := &Release{Dir: v.Path, Names: []string{}, Kept: []string{}, fsys: fsys, volume: v, compared: compared}
+	var taken map[string]volume.TakenLog
+	if record, err := v.ReadRecord(); err == nil { // the comparison has the error
+		taken = indexLogs(record)
+	}
+	if err := r.listFiles(taken); err != nil {
+		return nil, err
+	}
+	return r, r.claimLogs(taken)
+}
+
+// countLoss returns the value that --accept-loss needs.
+func (r *Release) countLoss() int64 {
+	if r.compared.Unknown != nil {
+		return finding.LossUnknown
+	}
+	count := r.missing
+	for _, c := range r.compared.Changes {
+		count += c.Added.Len()
+	}
+	return count
 }
 
 // checkNodeFiles fails if the node may lack records that Kafka's files have, unless that loss is accepted.
 func (r *Release) checkNodeFiles(accepted *int64) error {
-	loss := countAdded(r.compared)
+	loss := r.countLoss()
 	if len(r.compared.Changes) > 0 && !isAccepted(accepted, loss) {
 		return describeChanged(r.fsys, r.volume, r.compared).Err()
 	}
@@ -71,17 +103,37 @@ func (r *Release) checkNodeFiles(accepted *int64) error {
 			return rejectUnknownLoss("takeover release", r.volume, doubt.Error())
 		}
 	}
+	if r.missing > 0 && !isAccepted(accepted, loss) {
+		return exit.Refusedf("refused: %s; nothing was changed\nnext: %s", r.DescribeUncopied(),
+			acceptLoss("takeover release", r.volume, loss).
+				Because("copy the directory with 'cp -a' first, and then run"))
+	}
 	return checkAccepted("takeover release", r.volume, accepted, loss)
 }
 
-func (r *Release) listFiles() error {
+// DescribeUncopied returns a clause about Uncopied, or "" if that is empty.
+func (r *Release) DescribeUncopied() string {
+	var logs []string
+	for _, c := range r.Uncopied {
+		logs = append(logs, fmt.Sprintf("%s [%d, %d)", advice.Escape(c.Log), c.First, c.Last+1))
+	}
+	if len(logs) == 0 {
+		return ""
+	}
+	return "on this volume, only Kafka's files have " + humanize.FirstFew(logs, maxListed)
+}
+
+func (r *Release) paths() (paths []string) {
+	for _, name := range r.Names {
+		paths = append(paths, filepath.Join(r.Dir, name))
+	}
+	return paths
+}
+
+func (r *Release) listFiles(taken map[string]volume.TakenLog) error {
 	entries, err := r.fsys.ReadDir(r.Dir)
 	if err != nil {
 		return err
-	}
-	var taken map[string]volume.TakenLog
-	if record, err := r.volume.ReadRecord(); err == nil { // checkNodeFiles has dealt with the error
-		taken = indexLogs(record)
 	}
 	for _, e := range entries {
 		_, _, isPartition := kafkadir.ParseDirName(e.Name())
@@ -131,19 +183,30 @@ func isPartitionFile(e fs.FileInfo) bool {
 
 // Apply deletes the files. It needs no free space.
 func (r *Release) Apply() error {
+	// An undo takes this lock too, so that the two cannot each delete one side.
+	lock, err := r.fsys.Lock(r.Dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", r.Dir, err)
+	}
+	defer lock.Close()
 	// The confirmation may have taken long enough for an undo, or for a run of Kafka.
 	now := volume.Classify(r.fsys, r.Dir)
 	if now.Kind != volume.TakenOver || !slices.Equal(now.Compare().Changes, r.compared.Changes) {
 		return exit.Errorf(exit.Stale, "%s has changed in the meantime; run the command again", r.Dir)
 	}
+	locks, err := r.check(r.fsys, r.Dir, r.paths())
+	if err != nil {
+		return err
+	}
+	defer locks.Close()
 	// An undo would otherwise discard the only complete copy. Without any record, it is rejected too.
 	if kafkadir.HasEntry(r.fsys, r.Dir, volume.RecordFile) {
 		if err := renameOnFullDisk(r.fsys, r.Dir, volume.RecordFile, volume.ReleasedFile); err != nil {
 			return err
 		}
 	}
-	for _, name := range r.Names {
-		if err := vfs.RemoveAll(r.fsys, filepath.Join(r.Dir, name)); err != nil {
+	for _, path := range r.paths() {
+		if err := vfs.RemoveAll(r.fsys, path); err != nil {
 			return err
 		}
 	}

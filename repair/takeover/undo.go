@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/replay"
+	"chronik.dev/chronik/repair/safeguard"
 	"chronik.dev/chronik/walinspect"
 )
 
@@ -36,7 +37,12 @@ type Undo struct {
 	Records int64     `json:"records"` // the number of offsets in Written
 	// Unknown says why Written may be incomplete, or is empty.
 	Unknown string `json:"unknown,omitempty"`
+	// Uncopied lists further logs that are deleted, such as those in quarantine/.
+	Uncopied []safeguard.Claim `json:"uncopied,omitempty"`
 
+	account
+	isListed map[string]bool // the partitions that Written covers
+	doubt    error           // why Kafka's files may lack records, apart from the comparison
 	fsys     vfs.FS
 	volume   *volume.Volume
 	compared volume.Comparison
@@ -73,6 +79,9 @@ func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
 	} else if err != nil {
 		u.Unknown = err.Error()
 	}
+	if err := u.claimLogs(r); err != nil {
+		return nil, err
+	}
 	if err := u.checkKafkaFiles(accepted); err != nil {
 		return nil, err
 	}
@@ -84,17 +93,17 @@ func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
 
 // checkKafkaFiles fails if Kafka would not serve what it had at the takeover, unless that loss is accepted.
 func (u *Undo) checkKafkaFiles(accepted *int64) error {
-	if len(u.compared.Changes) > 0 && !isAccepted(accepted, u.loss()) {
+	if len(u.compared.Changes) > 0 && !isAccepted(accepted, u.countLoss()) {
 		return describeChanged(u.fsys, u.volume, u.compared).Err()
 	}
-	doubt := cmp.Or(u.compared.Unknown, verifyKeptSide(u.fsys, u.Dir, walinspect.Kafka, u.isStated))
+	doubt := cmp.Or(u.compared.Unknown, u.doubt, verifyKeptSide(u.fsys, u.Dir, walinspect.Kafka, u.isStated))
 	if doubt != nil {
 		u.Unknown = cmp.Or(u.Unknown, doubt.Error())
 		if !isAccepted(accepted, finding.LossUnknown) {
 			return rejectUnknownLoss("takeover undo", u.volume, doubt.Error())
 		}
 	}
-	return checkAccepted("takeover undo", u.volume, accepted, u.loss())
+	return checkAccepted("takeover undo", u.volume, accepted, u.countLoss())
 }
 
 // isStated reports whether a finding in Kafka's files is only about records that the comparison has found missing.
@@ -109,8 +118,8 @@ func (u *Undo) isStated(f *finding.Finding) bool {
 	})
 }
 
-// loss returns the value that --accept-loss needs.
-func (u *Undo) loss() int64 {
+// countLoss returns the value that --accept-loss needs.
+func (u *Undo) countLoss() int64 {
 	if u.Unknown != "" || u.compared.Unknown != nil {
 		return finding.LossUnknown
 	}
@@ -129,14 +138,13 @@ func (u *Undo) listWritten() error {
 		return err
 	}
 	taken := indexLogs(r)
-	removed := map[string]volume.Range{}
-	for _, c := range u.compared.Changes {
-		removed[c.Name] = c.Removed
-	}
+	changes := indexChanges(u.compared)
+	u.isListed = map[string]bool{}
 	for _, p := range preview.Partitions {
 		name := logstate.DirName(p.Topic, p.Partition)
+		u.isListed[name] = true
 		if l, wasTaken := taken[name]; wasTaken && l.TopicID == readTopicID(u.fsys, data, p.Topic, p.Partition) {
-			lost := removed[name]
+			lost := changes[name].Removed
 			u.addWritten(Written{p.Topic, p.Partition, max(p.From, lost.From), min(p.To, l.End, lost.To)})
 			p.From = max(p.From, l.End)
 		}
@@ -148,6 +156,7 @@ func (u *Undo) listWritten() error {
 func (u *Undo) addWritten(w Written) {
 	if w.From < w.To && !volume.IsInternal(w.Topic) {
 		u.Written = append(u.Written, w)
+		u.addLoss(w.Topic, w.Partition, volume.Range{From: w.From, To: w.To})
 		u.Records += w.To - w.From
 	}
 }
@@ -172,14 +181,29 @@ func readTopicID(fsys vfs.FS, data, topic string, partition int32) string {
 
 // Apply deletes the node's data directory, and every other trace of the takeover.
 func (u *Undo) Apply() error {
-	if u.volume.Kind == volume.TakenOver {
-		if err := vfs.RemoveAll(u.fsys, filepath.Join(u.Dir, volume.ScratchDir)); err != nil {
-			return err
-		}
-		// No node may start on a directory that is partly deleted.
-		if err := renameOnFullDisk(u.fsys, u.Dir, kafkadir.TakenOverDir, volume.ScratchDir); err != nil {
-			return err
-		}
+	if u.volume.Kind != volume.TakenOver {
+		return removeRemains(u.fsys, u.Dir)
+	}
+	// A release takes this lock too, and may have run since the plan was made.
+	lock, err := u.fsys.Lock(u.Dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", u.Dir, err)
+	}
+	defer lock.Close()
+	if u.volume.IsReleased() {
+		return exit.Errorf(exit.Stale, "%s was released in the meantime; nothing was changed", u.Dir)
+	}
+	locks, err := u.check(u.fsys, u.volume.Data, []string{u.volume.Data})
+	if err != nil {
+		return err
+	}
+	defer locks.Close()
+	if err := vfs.RemoveAll(u.fsys, filepath.Join(u.Dir, volume.ScratchDir)); err != nil {
+		return err
+	}
+	// No node may start on a directory that is partly deleted.
+	if err := renameOnFullDisk(u.fsys, u.Dir, kafkadir.TakenOverDir, volume.ScratchDir); err != nil {
+		return err
 	}
 	return removeRemains(u.fsys, u.Dir)
 }

@@ -37,8 +37,14 @@ func (d *liveDiagnosis) addVolume(fsys vfs.FS, path string) {
 
 // addConflict puts a conflict before the other problems, because it decides whether those files matter.
 func (d *liveDiagnosis) addConflict(c *takeover.Conflict) {
-	d.Next = c.Next[0]
-	d.Notes = append(d.Notes, advice.Strings(c.Next[1:])...)
+	// Each side of a choice may delete records, so none of them is the next command by itself.
+	if c.IsChoice {
+		d.Next = advice.Manual("decide which data continues, and follow the note for it")
+		d.Notes = append(d.Notes, advice.Strings(c.Next)...)
+	} else {
+		d.Next = c.Next[0]
+		d.Notes = append(d.Notes, advice.Strings(c.Next[1:])...)
+	}
 	d.Problems = slices.Insert(d.Problems, 0, walinspect.Problem{
 		Code: c.Code, Verdict: finding.Ambiguous, Diagnosis: c.Diagnosis, Findings: 1, Evidence: c.Evidence,
 		Next: d.Next,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
@@ -36,7 +37,27 @@ func resolvePaths(fsys vfs.FS, cmd *cobra.Command, args []string) (resolved []st
 			resolved = append(resolved, pathOf(cmd, member))
 		}
 	}
+	if isAboutCluster(cmd) {
+		resolveLostMembers(fsys, resolved)
+	}
 	return resolved
+}
+
+// isAboutCluster reports whether a command takes the directories of all nodes of a cluster.
+func isAboutCluster(cmd *cobra.Command) bool {
+	return verbOf(cmd) == "doctor" || verbOf(cmd) == "recover"
+}
+
+// resolveLostMembers makes a takeover whose data is lost stand for an empty node, if it is among other nodes.
+func resolveLostMembers(fsys vfs.FS, paths []string) {
+	if !slices.ContainsFunc(paths, func(path string) bool { return volume.Classify(fsys, path).HasNode() }) {
+		return
+	}
+	for i, path := range paths {
+		if v := volume.Classify(fsys, path); v.HasLostData() {
+			paths[i] = filepath.Join(v.Path, kafkadir.TakenOverDir)
+		}
+	}
 }
 
 // pathOf returns the side of a volume that a command reads.
@@ -54,10 +75,9 @@ func selectMembers(cmd *cobra.Command, v *volume.Volume) []*volume.Volume {
 	}
 	members := volume.DropFormatted(v.Members)
 	switch {
-	case slices.ContainsFunc(members, func(m *volume.Volume) bool { return !m.HasNode() }):
+	case slices.ContainsFunc(members, func(m *volume.Volume) bool { return !m.HasNode() && !m.HasLostData() }):
 		return nil // only the settings of Apache Kafka tell which of its directories belong together
-	case verbOf(cmd) == "doctor" || verbOf(cmd) == "recover":
-		// These commands are about all nodes of a cluster.
+	case isAboutCluster(cmd):
 	case len(members) > 1 || !members[0].HasTakeoverFiles():
 		return nil // a directory further down may be a backup, so the operator must name it
 	}
@@ -94,6 +114,9 @@ func checkVolumes(a *output.App, cmd *cobra.Command, paths []string) error {
 		if v.Kind == volume.Mixed || len(v.Compare().Changes) > 0 {
 			printLine(a.Err, "warning: %s has two sides that differ, and this command sees only one; %s compares them",
 				v.Path, advice.Command("doctor", v.Path).Quoted())
+		} else if v.Kind == volume.Kafka && v.HasLostData() {
+			printLine(a.Err, "warning: a node has taken over %s, but its data is missing; %s says what to do", v.Path,
+				advice.Command("doctor", v.Path).Quoted())
 		}
 	}
 	return nil

@@ -129,6 +129,9 @@ func describeWritten(u *takeover.Undo) string {
 	} else if u.Records == 0 {
 		records = "no records"
 	}
+	if len(u.Uncopied) > 0 && u.Unknown == "" {
+		records += " in its topics, " + humanize.Count(len(u.Uncopied), "further log")
+	}
 	return fmt.Sprintf("what was written since %s: %s, and any changes of group offsets, topics, settings, users and ACLs",
 		time.UnixMilli(u.SinceMS).UTC().Format(time.RFC3339), records)
 }
@@ -146,6 +149,9 @@ func undoText(u *takeover.Undo, w io.Writer) error {
 	}
 	if err := t.Flush(); err != nil {
 		return err
+	}
+	for _, claim := range u.Uncopied {
+		printLine(w, "also deleted: %s", claim)
 	}
 	if u.Unknown != "" {
 		printLine(w, "the loss cannot be counted: %s", u.Unknown)
@@ -167,6 +173,9 @@ func (o *takeoverOptions) release(a *output.App, args []string, accepted *int64)
 	if !o.dryRun && len(r.Names) > 0 {
 		consequence := fmt.Sprintf("this deletes the files of Apache Kafka in %s (%s), so that Kafka cannot use the "+
 			"directory again", r.Dir, humanize.Size(r.Bytes))
+		if uncopied := r.DescribeUncopied(); uncopied != "" {
+			consequence += "; " + uncopied
+		}
 		if err := a.Confirm(o.yes || accepted != nil, consequence, "release"); err != nil {
 			return err
 		}
@@ -181,6 +190,9 @@ func (o *takeoverOptions) release(a *output.App, args []string, accepted *int64)
 		}
 		printLine(w, "%s %d files and directories of Apache Kafka in %s (%s)", verb, len(r.Names), r.Dir,
 			humanize.Size(r.Bytes))
+		if uncopied := r.DescribeUncopied(); uncopied != "" {
+			printLine(w, "among them: %s", uncopied)
+		}
 		for _, name := range r.Kept {
 			printLine(w, "kept: %s, which the takeover has not copied", filepath.Join(r.Dir, name))
 		}

@@ -1,0 +1,150 @@
+package takeover
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/kafkadir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/volume"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/safeguard"
+)
+
+// account says where each record of the side that is deleted remains, in the terms of package safeguard. It builds on
+// the record of the takeover, so that the check rejects records of which the plan knows nothing.
+type account struct {
+	loss   []finding.Loss
+	claims []safeguard.Claim
+}
+
+// addLoss states that the offsets of a partition are discarded.
+func (a *account) addLoss(topic string, partition int32, offsets volume.Range) {
+	if offsets.Len() > 0 {
+		a.loss = append(a.loss, finding.Loss{
+			What: finding.Records, Topic: topic, Partition: partition, First: offsets.From, Last: offsets.To - 1,
+			Count: offsets.Len(),
+		})
+	}
+}
+
+// check has the safeguard examine the removal of some paths. The caller must close the result after the removal.
+func (a *account) check(fsys vfs.FS, dir string, removed []string) (io.Closer, error) {
+	return safeguard.Check(safeguard.Change{
+		FS: fsys, Dir: dir, Removed: removed, Loss: a.loss, Claims: a.claims, IsAccepted: true,
+	})
+}
+
+func indexChanges(compared volume.Comparison) map[string]volume.Change {
+	changes := map[string]volume.Change{}
+	for _, c := range compared.Changes {
+		changes[c.Name] = c
+	}
+	return changes
+}
+
+// claimLogs accounts for the logs that a release deletes. taken is nil if the record cannot be read.
+func (r *Release) claimLogs(taken map[string]volume.TakenLog) error {
+	reader := safeguard.NewReader(r.fsys)
+	logs, err := reader.FindLogs(r.paths()...)
+	if err != nil {
+		return err
+	}
+	changes := indexChanges(r.compared)
+	isSameCluster := r.isSameCluster()
+	for _, l := range logs {
+		claim := l.Claim(r.Dir)
+		if taken == nil || volume.IsInternal(l.Topic) {
+			r.claims = append(r.claims, claim) // the loss is unknown, or the takeover has converted the state
+			continue
+		}
+		claim.Last = min(claim.Last, taken[claim.Log].End-1)
+		if added := changes[claim.Log].Added; added.Len() > 0 {
+			r.addLoss(l.Topic, l.Partition, added)
+			claim.Last = min(claim.Last, added.From-1)
+		}
+		if claim.Last < claim.First {
+			continue
+		}
+		claim.Copy = filepath.Join(kafkadir.TakenOverDir, datadir.TopicsDir, claim.Log)
+		hasPartition := readTopicID(r.fsys, r.volume.Data, l.Topic, l.Partition) == taken[claim.Log].TopicID
+		if (isSameCluster && !hasPartition) || !reader.HasCopy(r.Dir, l, claim) {
+			claim.Copy = ""
+			r.Uncopied = append(r.Uncopied, claim)
+			// A partition leaves a node when its topic is deleted or it is reassigned. Anything else is a loss.
+			if hasPartition || !isSameCluster {
+				r.missing += claim.Last - claim.First + 1
+			}
+		}
+		r.claims = append(r.claims, claim)
+	}
+	return nil
+}
+
+// isSameCluster reports whether the node still has the cluster ID of Kafka, if Kafka's files have one.
+func (r *Release) isSameCluster() bool {
+	meta, metaErr := kafkadir.ReadMeta(r.fsys, r.Dir)
+	info, err := datadir.Inspect(r.fsys, r.volume.Data)
+	return err == nil && metaErr == nil && (meta.ClusterID == "" || meta.ClusterID == info.Identity.ClusterID)
+}
+
+// claimLogs accounts for the logs that an undo deletes, after listWritten has run.
+func (u *Undo) claimLogs(r *volume.Record) error {
+	data := u.volume.Data
+	reader := safeguard.NewReader(u.fsys)
+	logs, err := reader.FindLogs(data)
+	if err != nil {
+		return err
+	}
+	taken := indexLogs(r)
+	changes := indexChanges(u.compared)
+	for _, l := range logs {
+		claim := l.Claim(data)
+		name := filepath.Base(l.Path)
+		switch {
+		case volume.IsInternal(l.Topic):
+			// The plan states that the state of groups and transactions goes back.
+		case l.DataDir != data || !u.isListed[name]:
+			u.Uncopied = append(u.Uncopied, claim)
+		case taken[name].TopicID != kafkadir.FormatID(l.TopicID):
+			continue // Written has the whole log
+		default:
+			shared := u.findShared(r, taken[name], changes[name].Removed)
+			claim.First = max(claim.First, shared.From)
+			claim.Last = min(claim.Last, shared.To-1)
+			if claim.Last < claim.First {
+				continue
+			}
+			claim.Copy = filepath.Join("..", name)
+			if !reader.HasCopy(data, l, claim) {
+				claim.Copy = ""
+				u.Uncopied = append(u.Uncopied, claim)
+				u.doubt = cmp.Or(u.doubt, fmt.Errorf("%s lacks records that the node has", filepath.Join(u.Dir, name)))
+			}
+		}
+		u.claims = append(u.claims, claim)
+	}
+	return nil
+}
+
+// findShared returns the offsets of a log that Kafka's files should still have. It accounts for the batches that the
+// takeover has appended, which are the markers of transactions and the placeholders for skipped damage.
+func (u *Undo) findShared(r *volume.Record, l volume.TakenLog, removed volume.Range) volume.Range {
+	name := logstate.DirName(l.Topic, l.Partition)
+	source, isRecorded := r.Sources[name]
+	if !isRecorded {
+		source, _ = volume.ReadSource(u.fsys, filepath.Join(u.Dir, name)) // the comparison has reported the error
+	}
+	u.addLoss(l.Topic, l.Partition, volume.Range{From: source.End, To: l.End})
+	shared := volume.Range{To: min(source.End, l.End)}
+	if removed.Len() > 0 && removed.To >= shared.To {
+		shared.To = removed.From
+	} else if removed.Len() > 0 {
+		shared.From = removed.To
+	}
+	return shared
+}
