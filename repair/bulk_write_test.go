@@ -34,7 +34,7 @@ func appendFrames(t *testing.T, m *vfstest.Mem, frames ...wal.Frame) {
 	must(t, err)
 	point, err := inv.ResumePoint(inspector.ResumeOptions{})
 	must(t, err)
-	log, err := writer.Resume(logOptions(o, inv, clock()), point)
+	log, err := writer.Resume(logOptions(o, inv.Spares, clock()), point)
 	must(t, err)
 	_, err = log.AppendSync(frames, wal.Note{}, true)
 	must(t, err)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -68,9 +69,14 @@ func unidentifiedLossAt(f *finding.Finding) finding.Loss {
 // checkNoNewProblems checks the directory as the plan would leave it. It records the remaining problems in the plan,
 // and the loss that only the comparison shows. It returns ErrRefused if a problem did not exist before.
 func (d *Draft) checkNoNewProblems(base vfs.FS) error {
+	// Each check reads the whole WAL twice, so they run at the same time.
+	var before map[string]string
+	var walBefore []recovery.WALFinding
+	var checking sync.WaitGroup
+	checking.Go(func() { before, walBefore = startupProblems(base, d.Dir, d.DirID) })
 	// The second check runs on an overlay of the draft, so that it cannot add changes to the draft.
-	before, walBefore := startupProblems(base, d.Dir, d.DirID)
 	after, walAfter := startupProblems(vfs.NewOverlay(d.FS), d.Dir, d.DirID)
+	checking.Wait()
 	d.addUnidentifiedLoss(walBefore, walAfter)
 	// An unusable WAL has hidden the damage of these partitions.
 	for _, name := range d.leftToPeers {

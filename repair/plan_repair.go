@@ -167,7 +167,10 @@ func (d *Draft) repairWAL() (lostReason string, err error) {
 			return "", err
 		}
 	case len(inv.Segments) > 0:
-		if slices.ContainsFunc(inv.Findings, isManifestLost) && mayHaveLaterSegment(inv) {
+		if !slices.ContainsFunc(inv.Findings, isManifestLost) {
+			return "", nil
+		}
+		if mayHaveLaterSegment(inv) {
 			d.AddLoss(finding.UnidentifiedRecords("only the manifest showed whether the WAL had a later segment"))
 		}
 		return "", d.rebuildManifest(datadir.WALDir, wal.KindWAL)
@@ -187,7 +190,7 @@ func (d *Draft) repairWAL() (lostReason string, err error) {
 	}); err != nil {
 		return "", err
 	}
-	options := logOptions(o, &inspector.Inventory{}, d.Now)
+	options := logOptions(o, nil, d.Now)
 	first, err := writer.Recreate(options, wal.LSN(known))
 	if err != nil {
 		return "", err

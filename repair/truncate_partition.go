@@ -23,14 +23,14 @@ import (
 // their resources.
 func (d *Draft) recoveryOptions() (recovery.Options, func(), error) {
 	in := inspector.Options{FS: d.FS, Dir: d.Path(datadir.WALDir), DirID: d.DirID, Kind: wal.KindWAL}
-	inv, err := inspector.Inspect(in, nil)
+	spares, err := inspector.ListSpares(in)
 	if err != nil {
 		return recovery.Options{}, nil, err
 	}
 	pool := partition.NewPool(0)
 	now := d.Now.UnixMilli()
 	return recovery.Options{
-		FS: d.FS, Dir: d.Dir, DirID: d.DirID, WAL: logOptions(in, inv, d.Now),
+		FS: d.FS, Dir: d.Dir, DirID: d.DirID, WAL: logOptions(in, spares, d.Now),
 		Env: &partition.Env{Pool: pool, Now: func() int64 { return now }},
 	}, pool.Close, nil
 }

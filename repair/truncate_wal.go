@@ -74,15 +74,15 @@ func (w *walEditor) inspectOptions() inspector.Options {
 // writerOptions returns the options with which a repair writes to the WAL. They leave the node's spare segments
 // unchanged.
 func (w *walEditor) writerOptions() writer.Options {
-	return logOptions(w.inspectOptions(), w.inv, w.d.Now)
+	return logOptions(w.inspectOptions(), w.inv.Spares, w.d.Now)
 }
 
-func logOptions(in inspector.Options, inv *inspector.Inventory, now time.Time) writer.Options {
+func logOptions(in inspector.Options, spares []inspector.SpareInfo, now time.Time) writer.Options {
 	o := writer.Options{FS: in.FS, Dir: in.Dir, DirID: in.DirID, Kind: in.Kind, Buffered: true, NoMaintenance: true,
 		Spares: -1,
 		Idle:   -1,
 		Now:    func() time.Time { return now }}
-	for _, s := range inv.Spares {
+	for _, s := range spares {
 		if s.Usable {
 			o.SegmentSize, o.Spares = s.Size, writer.MaxSpares
 			o.FirstSegmentSize = min(64<<10, s.Size)

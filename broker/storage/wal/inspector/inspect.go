@@ -60,6 +60,15 @@ func Inspect(o Options, visit func(*Group) error) (*Inventory, error) {
 	return inv, nil
 }
 
+// ListSpares returns Inventory.Spares without reading the live segments.
+func ListSpares(o Options) ([]SpareInfo, error) {
+	in := &inspector{o: o, inv: &Inventory{Kind: o.Kind, dir: o.Dir, DurableLSN: o.MinSynced}}
+	if _, err := in.listSegments(); err != nil {
+		return nil, fmt.Errorf("inspect WAL %s: %w", o.Dir, err)
+	}
+	return in.inv.Spares, nil
+}
+
 // inspector reads the live segments in order and classifies what it finds.
 //
 // It relies on a rule of the writer: no byte of a group is written before the fsync of the previous group has returned.
