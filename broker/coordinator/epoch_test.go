@@ -64,3 +64,35 @@ func TestUnconfirmedAppendReloads(t *testing.T) {
 		}
 	})
 }
+
+// TestNoWriteFollowsUnconfirmedAppend lets a second member join while the write of the first one times out. The group
+// is rolled back to no members, so a write of the second join would give the same partitions to both.
+func TestNoWriteFollowsUnconfirmedAppend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(newMemoryStore())
+		defer n.Close()
+		n.load(t)
+		n.store.late = true
+		n.store.held = true
+		for _, member := range []string{"first", "second"} {
+			join := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+			join.Group = "g"
+			join.MemberID = member
+			join.RebalanceTimeoutMillis = 1000
+			join.SubscribedTopicNames = []string{"t"}
+			join.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+			n.ConsumerGroupHeartbeat(Client{}, join, func(r *kmsg.ConsumerGroupHeartbeatResponse) {
+				if group.Code(r.ErrorCode) != group.NotAvailable {
+					t.Errorf("the join of %s has the error code %d, want %d", member, r.ErrorCode, group.NotAvailable)
+				}
+			})
+			synctest.Wait()
+		}
+		n.store.release()
+		synctest.Wait()
+		described := call(n.ConsumerGroupDescribe, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}})
+		if members := described.Groups[0].Members; len(members) != 1 {
+			t.Errorf("the reloaded group has the members %+v, want only the first", members)
+		}
+	})
+}

@@ -24,6 +24,8 @@ type eventLoop struct {
 	logger    *slog.Logger
 	// reload loads the partition again after ErrUnconfirmed. It is nil if the owner reloads after every failure.
 	reload func()
+	// isBehindLog means that the log has a batch which the state in memory lacks. Only events use it.
+	isBehindLog bool
 
 	mu       sync.Mutex // guards queue, running, state and loadErr
 	queue    []func()
@@ -241,6 +243,12 @@ var noTxn = txnContext{txn.NoProducer, -1}
 // append writes records as one batch. done runs later as an event, even after stop; it gets the base offset and None
 // when the records are durable. See Store.Append for ordered.
 func (l *eventLoop) append(now int64, records []record, inTxn txnContext, done func(int64, group.Code)) (ordered bool) {
+	// The events that were queued before the reload still run. Their records would contradict the unconfirmed batch,
+	// for example by giving a partition a second owner.
+	if l.isBehindLog {
+		l.enqueue(func() { done(-1, group.NotAvailable) })
+		return false
+	}
 	b := batch.NewBuilder(batch.None)
 	for _, r := range records {
 		b.Append(now, r.key, r.value, nil)
@@ -270,10 +278,12 @@ func (l *eventLoop) append(now int64, records []record, inTxn txnContext, done f
 		}
 		// The store's callback must not block or touch the shard's state, so the result is handed to the event loop.
 		l.enqueue(func() {
+			needsReload := l.reload != nil && errors.Is(err, ErrUnconfirmed)
+			l.isBehindLog = l.isBehindLog || needsReload // before done, which runs the requests that have waited
 			done(base, code)
 			// The in-memory state was rolled back, but the batch is in the log and may still be committed. Only a
 			// reload brings the two back into agreement.
-			if l.reload != nil && errors.Is(err, ErrUnconfirmed) {
+			if needsReload {
 				l.rejectWith(group.LoadInProgress)
 				l.reload()
 			}
