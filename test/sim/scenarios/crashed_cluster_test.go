@@ -3,7 +3,6 @@ package scenarios
 import (
 	"encoding/json"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
-	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -63,16 +61,7 @@ func (in *incident) crash() {
 
 // remove removes the names that match patterns from the data directory of a stopped node.
 func (in *incident) remove(m *world.Machine, patterns ...string) {
-	for _, pattern := range patterns {
-		dir := path.Join(m.DataDir(), path.Dir(pattern))
-		entries, _ := m.Disk().ReadDir(dir) // an earlier damage may have removed it
-		for _, e := range entries {
-			if matches, _ := path.Match(path.Base(pattern), e.Name()); matches {
-				in.w.Must(vfs.RemoveAll(m.Disk(), path.Join(dir, e.Name())))
-			}
-		}
-	}
-	in.w.Must(m.Disk().SyncFS("/"))
+	m.RemoveFiles(m.DataDir(), patterns...)
 }
 
 // snapshot returns copies of all disks, as they are after a crash.

@@ -1,11 +1,8 @@
 package scenarios
 
 import (
-	"archive/zip"
 	"encoding/json"
 	"fmt"
-	"io/fs"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -33,19 +30,7 @@ func loadLinkFixture(w *world.World, name, dir string, disk vfs.FS, to string) {
 
 // loadFixture copies a directory of an archive in testdata to a simulated disk.
 func loadFixture(w *world.World, archive, dir string, disk vfs.FS, to string) {
-	files, err := zip.OpenReader("../../../testdata/" + archive)
-	w.Must(err)
-	defer files.Close()
-	w.Must(fs.WalkDir(files, dir, func(file string, entry fs.DirEntry, err error) error {
-		w.Must(err)
-		copied := path.Join(to, strings.TrimPrefix(file, dir))
-		if entry.IsDir() {
-			return vfs.MkdirAll(disk, copied)
-		}
-		content, err := fs.ReadFile(files, file)
-		w.Must(err)
-		return vfs.WriteFile(disk, copied, content)
-	}))
+	w.Unzip("../../../testdata/"+archive, dir, disk, to)
 }
 
 func startUpgradedLink(w *world.World, name string, targetSettings ...string) *upgradedLink {

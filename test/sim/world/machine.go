@@ -28,11 +28,12 @@ type Machine struct {
 	// Settings are further KEY=VALUE pairs for this node alone.
 	Settings []string
 
-	world   *World
-	cluster *Cluster // nil if the machine was not added to one
-	root    string   // the mount point of the disk
-	process *Process // the latest; nil before the first startup
-	isReady atomic.Bool
+	world       *World
+	cluster     *Cluster // nil if the machine was not added to one
+	root        string   // the mount point of the disk
+	process     *Process // the latest; nil before the first startup
+	isReady     atomic.Bool
+	hasScrubbed atomic.Bool
 
 	disk          atomic.Pointer[vfstest.Mem]
 	trap          atomic.Pointer[func()] // runs inside the next write to the disk
@@ -131,6 +132,7 @@ func (m *Machine) PowerOn() *Process {
 	m.setOff(false)
 	m.Resume()
 	m.isReady.Store(false)
+	m.hasScrubbed.Store(false)
 	m.process = m.world.newProcess(m)
 	return m.process
 }
@@ -169,6 +171,9 @@ func (m *Machine) Start(flags ...string) {
 		if bytes.HasPrefix(line, []byte("ready: ")) {
 			m.isReady.Store(true)
 		}
+		if bytes.Contains(line, []byte("checksums compared")) {
+			m.hasScrubbed.Store(true)
+		}
 		fmt.Fprintf(w.log, "node%d %s", m.Number, line)
 	}
 	m.process.start(append(args, flags...), "")
@@ -179,6 +184,9 @@ func (m *Machine) IsRunning() bool { return m.process != nil && !m.process.isDea
 
 // IsReady reports whether the node runs and has printed its "ready" line.
 func (m *Machine) IsReady() bool { return m.IsRunning() && m.isReady.Load() }
+
+// HasScrubbed reports whether the latest process has logged the end of a scrub.
+func (m *Machine) HasScrubbed() bool { return m.hasScrubbed.Load() }
 
 // Log returns the end of what the latest process has written to stderr.
 func (m *Machine) Log() string { return m.process.stderr.String() }

@@ -2,9 +2,9 @@ package world
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,16 +18,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-var (
-	logDir      = flag.String("sim.log", "", "a `directory` for the logs of nodes and commands, and the disks after a failure")
-	profileFile = flag.String("sim.cpuprofile", "", "write a CPU profile of the simulation to this `file`")
-)
+var profileFile = flag.String("sim.cpuprofile", "", "write a CPU profile of the simulation to this `file`")
 
-// childVariable is set in the process that runs one simulation.
+// childVariable is set in the process that runs one simulation. Its value is the directory for the evidence.
 const childVariable = "CHRONIK_SIM_CHILD"
 
 // IsChild reports whether Run has started this process. Such a process exits without returning to TestMain.
@@ -38,16 +33,12 @@ func IsChild() bool { return os.Getenv(childVariable) != "" }
 //
 // Each simulation is a process of its own, which runs the same test again. Libraries keep channels in global pools, and
 // a channel cannot be used in two testing/synctest bubbles. The process ends with the simulation, so a test need not
-// stop its nodes and clients.
+// stop its nodes and clients. A failed run keeps its log and its disks, and prints where.
 func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 	t.Helper()
 	if !IsChild() {
-		runChild(t)
+		RunChild(t)
 		return
-	}
-	log := io.Discard
-	if *logDir != "" {
-		log = createFile(t, outputPath(t)+".log")
 	}
 	if *profileFile != "" {
 		if err := pprof.StartCPUProfile(createFile(t, *profileFile)); err != nil {
@@ -56,9 +47,11 @@ func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 	}
 	var seconds atomic.Int64
 	result := make(chan int)
-	go supervise(&seconds, result)
+	var current atomic.Pointer[World]
+	go supervise(&current, &seconds, result)
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, seed, log)
+		w := newWorld(t, seed, os.Getenv(childVariable))
+		current.Store(w)
 		go func() {
 			for range time.Tick(time.Second) {
 				// Like a kernel, the file server writes back what no process has fsynced.
@@ -86,32 +79,6 @@ func Run(t *testing.T, seed uint64, simulate func(w *World)) {
 	})
 }
 
-func outputPath(t *testing.T) string {
-	return filepath.Join(*logDir, strings.ReplaceAll(t.Name(), "/", "-"))
-}
-
-// saveDisks copies the tree of all files to the directory of -sim.log, where the offline tools can read it.
-func (w *World) saveDisks() {
-	if *logDir == "" {
-		return
-	}
-	disks := []*vfstest.Mem{w.archiveDisk.Kill()}
-	for _, m := range w.machines {
-		disks = append(disks, m.Disk().Kill())
-	}
-	err := os.RemoveAll(outputPath(w.T))
-	for _, disk := range disks {
-		for _, name := range disk.Files() {
-			path := filepath.Join(outputPath(w.T), name)
-			content, readErr := disk.Bytes(name)
-			err = cmp.Or(err, readErr, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, content, 0o644))
-		}
-	}
-	if err != nil {
-		w.Error(err)
-	}
-}
-
 func createFile(t *testing.T, name string) *os.File {
 	f, err := os.Create(name)
 	if err != nil {
@@ -120,8 +87,31 @@ func createFile(t *testing.T, name string) *os.File {
 	return f
 }
 
-// runChild runs the current test in a new process, with the flags that do not belong to package testing.
-func runChild(t *testing.T) {
+// RunChild is what Run does outside the process of the simulation. It returns the output of a run that has passed.
+func RunChild(t *testing.T) string {
+	t.Helper()
+	dir, err := makeRunDir(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	output, err := TryChild(t, dir)
+	if err != nil {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, outputFile), []byte(output), 0o644))
+		pruneRuns(evidenceRoot())
+		t.Fatalf("the simulation failed (%v):\n%s\nits evidence is in %s", err, output, dir)
+	}
+	t.Log(output)
+	if *logDir == "" {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	}
+	return output
+}
+
+// TryChild runs the current test in a new process, which writes its evidence to dir. The process gets the flags that do
+// not belong to package testing, and then the given ones. A failed simulation does not fail the test.
+func TryChild(t *testing.T, dir string, flags ...string) (output string, err error) {
 	t.Helper()
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
 	args := []string{"-test.v", "-test.run=" + pattern}
@@ -134,18 +124,19 @@ func runChild(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self, args...)
+	cmd := exec.CommandContext(t.Context(), self, append(args, flags...)...)
 	// The settings of the user's own nodes and commands must not reach the simulated ones.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		return strings.HasPrefix(variable, "CHRONIKD_") || strings.HasPrefix(variable, "KAFKA_")
 	})
-	cmd.Env = append(cmd.Env, childVariable+"=1", "GOMAXPROCS=1", "GOGC=200", "TZ=UTC")
+	cmd.Env = append(cmd.Env, childVariable+"="+dir, "GOMAXPROCS=1", "GOGC=200", "TZ=UTC")
 	out, err := cmd.CombinedOutput()
 	text, hasEnded := strings.CutSuffix(statusLine.ReplaceAllString(string(out), ""), endMarker)
 	if err != nil || !hasEnded {
-		t.Fatalf("the simulation failed (%v):\n%s", err, text)
+		return text, cmp.Or(err, errors.New("the process has run no simulation"))
 	}
-	t.Logf("%.1f CPU seconds\n%s", (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds(), text)
+	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return fmt.Sprintf("%.1f CPU seconds\n%s", used.Seconds(), text), nil
 }
 
 var statusLine = regexp.MustCompile(`(?m)^=== .*\n`)
@@ -161,7 +152,7 @@ const (
 
 // supervise runs in real time. It ends the process with the result of the simulation, or when virtual time stands
 // still.
-func supervise(seconds *atomic.Int64, result <-chan int) {
+func supervise(current *atomic.Pointer[World], seconds *atomic.Int64, result <-chan int) {
 	var seen int64
 	for checks := 1; ; checks++ {
 		select {
@@ -174,14 +165,17 @@ func supervise(seconds *atomic.Int64, result <-chan int) {
 		if now := seconds.Load(); now != seen {
 			seen = now
 			checks = 0
-		} else if checks%blockedChecks == 0 {
-			exitIfStalled(checks >= busyChecks)
+		} else if checks%blockedChecks == 0 && reportStall(checks >= busyChecks) {
+			// A stalled goroutine may hold the lock of a disk.
+			time.AfterFunc(time.Minute, func() { os.Exit(1) })
+			current.Load().saveDisks()
+			os.Exit(1)
 		}
 	}
 }
 
-// exitIfStalled prints the goroutines that keep virtual time from advancing, unless they are only slow.
-func exitIfStalled(isOverdue bool) {
+// reportStall prints the goroutines that keep virtual time from advancing. It returns false if they are only slow.
+func reportStall(isOverdue bool) bool {
 	dump := make([]byte, 64<<20)
 	var culprits []string
 	for stack := range strings.SplitSeq(string(dump[:runtime.Stack(dump, true)]), "\n\n") {
@@ -190,14 +184,14 @@ func exitIfStalled(isOverdue bool) {
 			continue
 		}
 		if !strings.Contains(state, "Mutex") && !isOverdue {
-			return
+			return false
 		}
 		culprits = append(culprits, stack)
 	}
 	if len(culprits) == 0 && !isOverdue {
-		return
+		return false
 	}
 	fmt.Printf("virtual time stands still; a lock that is held across a wait must be a waitlock.Mutex, and franz-go "+
 		"needs the build tag synctests\n\n%s\n", strings.Join(culprits, "\n\n"))
-	os.Exit(1)
+	return true
 }

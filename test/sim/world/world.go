@@ -26,6 +26,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -47,7 +48,11 @@ type World struct {
 	began   time.Time
 	network *network
 	clients *Process
-	log     io.Writer // receives the logs of all nodes, and the test's trace
+
+	runDir       string    // on the real disk
+	log          io.Writer // receives the logs of all nodes, and the test's trace
+	script       io.Writer
+	earlierDisks atomic.Pointer[[]*vfstest.Mem] // see NoteDisks
 
 	operatorDisk vfs.FS
 	archiveDisk  *vfstest.Mem
@@ -66,14 +71,16 @@ const ArchiveDir = "/archive"
 // epoch is the virtual time at which every simulation begins.
 var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func newWorld(t *testing.T, seed uint64, log io.Writer) *World {
+func newWorld(t *testing.T, seed uint64, runDir string) *World {
 	time.Sleep(time.Until(epoch))
 	w := &World{
 		T:            t,
 		Rand:         rand.New(rand.NewPCG(seed, 1)),
 		began:        time.Now(),
 		network:      newNetwork(seed),
-		log:          log,
+		runDir:       runDir,
+		log:          &boundedFile{name: filepath.Join(runDir, logFile), limit: maxLogBytes},
+		script:       &boundedFile{name: filepath.Join(runDir, scriptFile), limit: maxLogBytes},
 		operatorDisk: vfstest.NewMem(seed),
 		archiveDisk:  vfstest.NewMem(seed),
 	}
@@ -87,7 +94,7 @@ func newWorld(t *testing.T, seed uint64, log io.Writer) *World {
 // Elapsed returns the virtual time since the beginning.
 func (w *World) Elapsed() time.Duration { return time.Since(w.began) }
 
-// Tracef writes a line to the file of -sim.log.
+// Tracef writes a line to the log of the run.
 func (w *World) Tracef(format string, args ...any) {
 	fmt.Fprintf(w.log, "test  %s %s\n", time.Now().UTC().Format("02T15:04:05.000"), fmt.Sprintf(format, args...))
 }
