@@ -34,6 +34,7 @@ func (s *simulation) checkAtRest() {
 	for _, c := range s.sites {
 		if c.damaged != nil {
 			s.checkReplicas(c.damaged)
+			s.awaitScrub(c.damaged)
 		}
 		c.damaged = nil
 		c.wasFull = false
@@ -73,12 +74,9 @@ func (s *simulation) finish() {
 	if c.hasArchive {
 		s.awaitArchive(c)
 	}
-	s.endNodes(func(...*world.Machine) { c.Stop() }, c.Machines...)
+	s.endNodes(c.stopAll, c.Machines...)
 	for _, m := range c.Machines {
-		// Corruption that nothing has read stays until the scrub finds it.
-		if !s.wasCorrupted[m] {
-			s.require("wal verify", s.exec(world.Command{Line: "wal verify --deep " + m.DataDir()}).Err())
-		}
+		s.require("wal verify", s.exec(world.Command{Line: "wal verify --deep " + m.DataDir()}).Err())
 	}
 	if c.hasArchive {
 		fmt.Printf("# the archive is restored after %v\n", s.Elapsed().Round(time.Second))
@@ -194,11 +192,9 @@ func (s *simulation) checkReplicas(m *world.Machine) {
 	if len(c.Machines) == 1 {
 		return
 	}
-	for _, other := range c.Machines {
-		if other != m {
-			c.Run(fmt.Sprintf("cluster transfer-leader %d --from %d", m.NodeID, other.NodeID))
-		}
-	}
+	s.require("a healthy cluster does not transfer its leaders", world.Retry(time.Minute, func() error {
+		return s.transferLeaders(m)
+	}))
 	for _, t := range s.liveTopics() {
 		if t.home == c {
 			s.checkRecords(t, c)
@@ -207,9 +203,43 @@ func (s *simulation) checkReplicas(m *world.Machine) {
 	s.makeHealthy(c) // a read may have found damage
 }
 
+// transferLeaders returns nil once a node leads every partition of which it has a replica.
+func (s *simulation) transferLeaders(m *world.Machine) (err error) {
+	c, id := s.siteOf(m), int32(m.NodeID)
+	leaders := map[int32]bool{}
+	s.listTopics(c).EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader != id && slices.Contains(p.Replicas, id) {
+			leaders[p.Leader] = true
+			err = fmt.Errorf("node %d leads %s-%d, and not node %d", p.Leader, p.Topic, p.Partition, id)
+		}
+	})
+	for leader := range leaders {
+		err = errors.Join(err, c.Run(fmt.Sprintf("cluster transfer-leader %d --from %d", id, leader)).Err())
+	}
+	return err
+}
+
+// awaitScrub waits until a member has found and repaired the corruption that no client has read.
+func (s *simulation) awaitScrub(m *world.Machine) {
+	if !s.isCorrupted[m] {
+		return
+	}
+	s.require("a corrupted member", world.Retry(time.Minute, func() error {
+		if !m.HasScrubbed() {
+			return fmt.Errorf("node %d has not scrubbed its partitions", m.Number)
+		}
+		return nil
+	}))
+	s.makeHealthy(s.siteOf(m))
+	delete(s.isCorrupted, m)
+}
+
 func (s *simulation) checkRecords(t *topic, c *site) []stored {
 	content := s.read(t, c)
-	s.locked(func() { s.require("topic "+t.name, t.judge(content)) })
+	s.locked(func() {
+		s.require("topic "+t.name, t.judge(content))
+		c.notePastOfRecords(&t.history, content)
+	})
 	return content
 }
 

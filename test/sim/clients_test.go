@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -144,8 +145,11 @@ func valueOf(serial int) []byte {
 	return fmt.Appendf(nil, "%d %s", serial, padding)
 }
 
-// serialOf returns the serial number of a record, or 0 if its value is not one that valueOf returns.
+// serialOf returns the serial number of a record, or 0 if its value is neither of valueOf nor of kafkaValues.
 func serialOf(r *kgo.Record) int {
+	if len(r.Value) == 1 {
+		return 1 + strings.IndexByte(kafkaValues, r.Value[0])
+	}
 	number, _, _ := bytes.Cut(r.Value, []byte(" "))
 	serial, err := strconv.Atoi(string(number))
 	if err != nil || !bytes.Equal(r.Value, valueOf(serial)) {
@@ -160,6 +164,7 @@ func (s *simulation) send(client *kgo.Client, t *topic, r *record, results chan<
 	txn := r.write
 	own := cmp.Or(txn, &write{})
 	r.write = own
+	r.isTransactional = txn != nil
 	r.key = strconv.Itoa(rand.N(12))
 	r.offset = -1
 	r.sentAt = time.Now()

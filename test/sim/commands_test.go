@@ -186,45 +186,6 @@ func (s *simulation) moveController(m *world.Machine, _ arguments) {
 	s.change(s.siteOf(m), "cluster transfer-leader %d", m.NodeID)
 }
 
-func (s *simulation) addNode(arguments) {
-	if c := s.lastSite(); len(c.Machines) == 3 {
-		m := c.AddMachine()
-		addSASLListener(m)
-		m.Start()
-	}
-}
-
-// drainNode drains at most one node, so that two replicas remain.
-func (s *simulation) drainNode(m *world.Machine, _ arguments) {
-	if c := s.siteOf(m); len(c.Machines) > 1 && (c.drained == nil || c.drained == m) {
-		c.drained = m
-		s.change(c, "cluster drain %d --fewer-replicas", m.NodeID)
-	}
-}
-
-// endDrain removes the drained node if three others remain, and otherwise takes it back into service.
-func (s *simulation) endDrain(arguments) {
-	c := s.lastSite()
-	m := c.drained
-	if m == nil {
-		return
-	}
-	s.check()
-	c.drained = nil
-	if len(c.Machines) == 3 {
-		s.require("uncordon", c.Run(fmt.Sprintf("config unset broker %d cordoned.log.dirs", m.NodeID)).Err())
-		return
-	}
-	s.require("drain", c.Run(fmt.Sprintf("cluster drain %d", m.NodeID)).Err())
-	s.settle()
-	s.stopNode(m)
-	c.RemoveMachine(m)
-	s.forgetTrash() // a drain does not move it
-	s.require("remove the drained node", world.Retry(time.Minute, func() error {
-		return c.Run(fmt.Sprintf("cluster remove-node %d --yes", m.NodeID)).Err()
-	}))
-}
-
 func (s *simulation) resumeDeletion(arguments) {
 	s.change(s.lastSite(), "cluster resume-deletion --apply")
 }

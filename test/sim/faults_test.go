@@ -3,7 +3,10 @@ package sim
 import (
 	"bytes"
 	"path"
+	"slices"
 	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -14,7 +17,7 @@ var faultActions = []action{
 	{"power NODES", 8, func(s *simulation, a arguments) { s.crash(s.CutPower, a[0]) }},
 	{"kill NODES", 4, func(s *simulation, a arguments) { s.crash(s.Kill, a[0]) }},
 	{"stop NODE", 3, onMachine(func(s *simulation, m *world.Machine, _ arguments) { s.stopNode(m) })},
-	{"start NODE", 4, onMachine(func(_ *simulation, m *world.Machine, _ arguments) { m.Start() })},
+	{"start NODE", 4, onMachine((*simulation).startNode)},
 	{"cut NODE NODES", 5, onMachine((*simulation).cutLinks)},
 	{"cut-clients NODE", 2, onMachine(func(s *simulation, m *world.Machine, _ arguments) { s.Cut(m, nil) })},
 	{"disk NODE full|failing", 3, onMachine((*simulation).breakDisk)},
@@ -24,10 +27,15 @@ var faultActions = []action{
 	{"clock NODE 240h|-240h|1h", 2, onMachine((*simulation).setClock)},
 }
 
+func (s *simulation) startNode(m *world.Machine, _ arguments) {
+	s.checkExits()
+	m.Start()
+}
+
 func (s *simulation) endNodes(end func(...*world.Machine), machines ...*world.Machine) {
 	s.checkExits()
 	for _, m := range machines {
-		s.siteOf(m).isDown[m] = true
+		s.siteOf(m).mayExit[m.Process()] = true
 	}
 	if len(machines) > 0 {
 		end(machines...)
@@ -39,11 +47,13 @@ func (s *simulation) crash(end func(...*world.Machine), nodes string) {
 	machines := s.selectMachines(nodes)
 	s.endNodes(end, machines...)
 	for _, m := range machines {
-		if s.wasCorrupted[m] || s.siteOf(m).damaged == m {
+		// A new node may have crashed before it has written anything.
+		if s.isCorrupted[m] || len(m.Disk().Files()) == 0 {
 			continue
 		}
-		if r := s.exec(world.Command{Line: "wal verify " + m.DataDir()}); r.Code == exitCorrupt {
-			s.failf("a crash alone has left corruption: %s", r.Output())
+		r := s.exec(world.Command{Line: "wal verify " + m.DataDir()})
+		if !slices.Contains([]int{0, exitTorn, exitUndecided}, r.Code) {
+			s.failf("wal verify after a crash alone: %v", r.Err())
 		}
 	}
 }
@@ -58,7 +68,7 @@ func (s *simulation) stopNode(m *world.Machine) {
 // checkExits fails if a node has exited without a reason.
 func (s *simulation) checkExits() {
 	for _, m := range s.machines() {
-		if !m.IsRunning() && !s.siteOf(m).isDown[m] {
+		if !m.IsRunning() && !s.siteOf(m).mayExit[m.Process()] && !s.hasFaultyDisk[m] {
 			s.failf("node %d has exited by itself: %s", m.Number, lastLines(m.Log()))
 		}
 	}
@@ -78,7 +88,7 @@ func (s *simulation) cutLinks(m *world.Machine, a arguments) {
 }
 
 func (s *simulation) breakDisk(m *world.Machine, a arguments) {
-	s.siteOf(m).isDown[m] = true
+	s.hasFaultyDisk[m] = true
 	if a[0] == "failing" {
 		m.RejectWrites(true)
 		return
@@ -120,6 +130,7 @@ func (s *simulation) wipeDisk(m *world.Machine, _ arguments) {
 	if c := s.siteOf(m); len(c.Machines) > 1 && c.mayDamage(m) {
 		s.endNodes(s.CutPower, m)
 		m.Wipe()
+		c.past[pastReplacement] = true
 	} else {
 		skip("no intact copy would be certain to remain")
 	}
@@ -137,10 +148,10 @@ func (s *simulation) corruptFile(m *world.Machine, a arguments) {
 	s.stopNode(m)
 	var names []string
 	for _, name := range m.Disk().Files() {
-		if !strings.Contains(name, "/data/"+a[0]+"/") {
+		name = path.Join("/", name)
+		if !strings.HasPrefix(name, path.Join(ownDir(m), a[0])+"/") {
 			continue
 		}
-		name = path.Join("/", name)
 		topicName, _, _ := strings.Cut(path.Base(path.Dir(name)), "-")
 		t := s.topics[topicName]
 		isReadable := t != nil && t.exists.is(true) && !(isAlone && t.isCompacted)
@@ -158,15 +169,62 @@ func (s *simulation) corruptFile(m *world.Machine, a arguments) {
 	s.Must(err)
 	position := lot / len(names) % max(1, len(bytes.TrimRight(content, "\x00")))
 	s.Tracef("flip a bit at byte %d of %s", position, name)
-	s.wasCorrupted[m] = !isAlone
+	s.isCorrupted[m] = !isAlone
+	var damage offsetRange
+	if isAlone {
+		damage = s.findDamage(m, name, position)
+		s.readNewLosses(m) // those of earlier disasters
+	}
 	s.Must(m.Disk().Flip(name, int64(position), 4))
 	if isAlone {
 		s.endDiskFaults(m)
 		s.followDoctor(m)
+		s.acceptLossOfRepair(m, damage)
 	}
 }
 
+// findDamage returns the offsets that depend on a byte of an intact segment. They are those of its batch, and for a
+// marker also those since the beginning of its transaction.
+func (s *simulation) findDamage(m *world.Machine, segment string, position int) offsetRange {
+	const transactionalFlag, controlFlag = 0x10, 0x20
+	dir := path.Dir(segment)
+	topicName, number, _ := strings.Cut(path.Base(dir), "-")
+	damage := offsetRange{Topic: topicName, Partition: int32(arguments{number}.number(0))}
+	entries, err := m.Disk().ReadDir(dir)
+	s.Must(err)
+	openSince := map[int64]int64{} // by producer ID
+	for _, e := range entries {
+		name := path.Join(dir, e.Name())
+		if path.Ext(name) != ".log" {
+			continue
+		}
+		content, err := m.Disk().Bytes(name)
+		s.Must(err)
+		var b kmsg.RecordBatch
+		for end := 0; b.ReadFrom(content[end:]) == nil; {
+			end += 12 + int(b.Length)
+			damage.First = b.FirstOffset
+			damage.Last = b.FirstOffset + int64(b.LastOffsetDelta)
+			switch first, isOpen := openSince[b.ProducerID]; {
+			case isOpen && b.Attributes&controlFlag != 0:
+				damage.First = first
+				delete(openSince, b.ProducerID)
+			case !isOpen && b.Attributes&(transactionalFlag|controlFlag) == transactionalFlag:
+				openSince[b.ProducerID] = b.FirstOffset
+			}
+			if name == segment && position < end {
+				return damage
+			}
+		}
+	}
+	return offsetRange{} // the byte is in a torn end, whose records the WAL has
+}
+
 func (s *simulation) endDiskFaults(m *world.Machine) {
+	if s.hasFaultyDisk[m] {
+		s.siteOf(m).mayExit[m.Process()] = true // it may still be shutting down
+		delete(s.hasFaultyDisk, m)
+	}
 	m.RestoreDisk()
 	m.Resume()
 	m.RejectWrites(false)

@@ -49,12 +49,13 @@ func (w *write) decide(o outcome) {
 // record is a record that a producer has sent. Its serial number is unique, and begins its value.
 type record struct {
 	*write
-	serial    int
-	key       string
-	partition int32
-	offset    int64 // -1 until it is known
-	sentAt    time.Time
-	input     *record // the record that a group has transformed into this one, or nil
+	serial          int
+	key             string
+	partition       int32
+	offset          int64 // -1 until it is known
+	sentAt          time.Time
+	input           *record // the record that a group has transformed into this one, or nil
+	isTransactional bool
 	// isStatedLost means that a repair has discarded it. It may return from the archive after groups have passed it.
 	isStatedLost bool
 }

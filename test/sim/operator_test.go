@@ -1,10 +1,8 @@
 package sim
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,19 +13,27 @@ import (
 
 // The exit codes that the operator distinguishes; see `chronik help exit-codes`.
 const (
-	exitUsage    = 2
-	exitCorrupt  = 3
-	exitRefused  = 7
-	exitNotFound = 12
+	exitUsage     = 2
+	exitTorn      = 4
+	exitRefused   = 7
+	exitStale     = 8
+	exitUndecided = 10
+	exitNotFound  = 12
 )
 
 // exec runs a command, which must not report a fault of its own.
 func (s *simulation) exec(c world.Command) world.Result {
 	r := s.Exec(c)
-	if strings.Contains(r.Stderr, "internal error") || strings.Contains(r.Stderr, "unknown flag") {
-		s.failf("%s: %v", c.Line, r.Err())
-	}
+	s.checkOwnFault(c.Line, r)
 	return r
+}
+
+var ownFault = regexp.MustCompile(`internal error|unknown flag|fault of chronik`)
+
+func (s *simulation) checkOwnFault(line string, r world.Result) {
+	if ownFault.MatchString(r.Output()) {
+		s.failf("%s: exit code %d:\n%s", line, r.Code, r.Output())
+	}
 }
 
 // change runs a command that changes a cluster, and returns what its exit code promises.
@@ -101,54 +107,26 @@ func (s *simulation) killAfterIfApplying(line string) (writes int) {
 
 // followDoctor follows the advice of doctor about stopped nodes, until it only advises their startup.
 func (s *simulation) followDoctor(machines ...*world.Machine) {
-	line := "doctor"
-	for _, m := range machines {
-		line += " " + m.DataDir()
-	}
 	var r world.Result
 	for range maxRounds {
-		r = s.exec(world.Command{Line: line})
+		r = s.exec(world.Command{Line: "doctor", Args: dataDirs(machines)})
 		advised := advisedCommands(r)
 		wasToInterrupt := s.killAfter > 0
 		s.follow(r, 0)
 		endsWithStartup := slices.ContainsFunc(advised, func(l string) bool { return strings.Contains(l, " serve ") })
 		if (len(advised) == 0 || endsWithStartup) && (!wasToInterrupt || s.killAfter > 0) {
-			s.acceptStatedLosses(machines[0])
+			adoptAdvisedPeers(advised, machines)
 			return
 		}
 	}
 	s.failf("the advice of doctor leads in a circle:\n%s", r.Output())
 }
 
-// acceptStatedLosses reads the plans that were applied to a single node. A cluster always has another replica.
-func (s *simulation) acceptStatedLosses(m *world.Machine) {
-	for _, name := range m.Disk().Files() {
-		if len(s.siteOf(m).Machines) > 1 || path.Base(name) != "plan.json" {
-			continue
-		}
-		var document struct {
-			Plan struct {
-				Loss []struct {
-					Topic       string
-					Partition   int32
-					First, Last int64
-				}
-			}
-		}
-		text, err := m.Disk().Bytes(name)
-		s.Must(errors.Join(err, json.Unmarshal(text, &document)))
-		for _, loss := range document.Plan.Loss {
-			if t := s.topics[loss.Topic]; t != nil {
-				s.locked(func() {
-					t.doubt(func(r *record) bool {
-						isCovered := r.offset < 0 || (loss.First <= r.offset && r.offset <= loss.Last)
-						r.isStatedLost = r.isStatedLost || (r.partition == loss.Partition && isCovered)
-						return r.isStatedLost
-					})
-				})
-			}
-		}
+func dataDirs(machines []*world.Machine) (dirs []string) {
+	for _, m := range machines {
+		dirs = append(dirs, m.DataDir())
 	}
+	return dirs
 }
 
 // selfHealingTime is how long the operator lets a cluster recover before following its advice.
@@ -171,6 +149,9 @@ func (s *simulation) makeHealthy(c *site) {
 		err = world.Retry(selfHealingTime, func() error {
 			c.endCarelessness()
 			r = c.Run("cluster status")
+			if c.mayTakeOverArchive && strings.Contains(r.Stdout, "chronik archive take-over") {
+				c.mayTakeOverArchive = s.change(c, "archive take-over --apply") != committed
+			}
 			if i := slices.IndexFunc(c.Machines, func(m *world.Machine) bool { return !m.IsReady() }); i >= 0 {
 				m := c.Machines[i]
 				return errors.Join(fmt.Errorf("node %d is not ready: %s", m.Number, lastLines(m.Log())), r.Err())
@@ -184,7 +165,7 @@ func (s *simulation) makeHealthy(c *site) {
 			return r.Err()
 		})
 		if err == nil {
-			clear(c.isDown)
+			clear(c.mayExit)
 			return
 		}
 		s.checkExits()

@@ -46,13 +46,10 @@ func (s *simulation) recoverFrom(survivor *world.Machine, _ arguments) {
 		}
 	}
 	// The survivor may lack replicas of topics in the trash, and the plan states that loss as unknown.
-	for _, t := range s.topics {
-		if !t.exists.value {
-			s.forgetTopic(t)
-		}
-	}
+	s.forgetDeletedTopics()
 	s.followDoctor(c.Machines...)
 	s.check()
+	c.past[pastRecovery] = true
 }
 
 // awaitArchive returns a time before which everything acknowledged is in the archive.
@@ -109,6 +106,9 @@ func (s *simulation) restoreAs(t *topic, a arguments) {
 		}
 	}).Stop()
 	restored.exists.note(s.change(t.home, "topic restore %s --as %s --apply", t.name, restored.name), true)
+	if restored.exists.is(true) {
+		restoredAs.report()
+	}
 }
 
 // restoreInPlace sets a topic and its groups back by some seconds.
@@ -128,25 +128,25 @@ func (s *simulation) restoreInPlace(t *topic, _ arguments) {
 	s.stopClients(t)
 	s.awaitArchive(t.home)
 	line := fmt.Sprintf("topic restore %s --at %s --replace --groups --apply", t.name, point.Format(time.RFC3339Nano))
-	o := s.change(t.home, "%s", line)
-	if o == undecided {
-		o = s.change(t.home, "%s", line)
+	r := s.runChange(t.home, line)
+	if r.Code == world.Killed {
+		r = s.runChange(t.home, line)
 	}
-	if o != discarded {
-		s.locked(func() {
-			t.doubt(isAfter(archived))
-			for _, r := range t.records {
-				if o == committed && r.sentAt.After(point.Add(time.Second)) {
-					r.write = &write{outcome: discarded}
-				}
+	s.require("a healthy cluster does not restore "+t.name, r.Err())
+	restoredInPlace.report()
+	s.locked(func() {
+		t.doubt(isAfter(archived))
+		for _, r := range t.records {
+			if r.sentAt.After(point.Add(time.Second)) {
+				r.write = &write{outcome: discarded}
 			}
-		})
-		for _, g := range s.groupsOf(t) {
-			g.forgetAfter(archived)
-			g.forgottenAt = time.Now() // the output of the group is not set back
-			if g.kind == "share" {
-				g.forgetAll() // the restore of a topic does not carry the state of share groups
-			}
+		}
+	})
+	for _, g := range s.groupsOf(t) {
+		g.forgetAfter(archived)
+		g.forgottenAt = time.Now() // the output of the group is not set back
+		if g.kind == "share" {
+			g.forgetAll() // the restore of a topic does not carry the state of share groups
 		}
 	}
 	s.startClients()
@@ -160,14 +160,14 @@ func (s *simulation) restoreDeleted(t *topic) {
 	}
 	s.awaitArchive(t.home)
 	s.killAfter = 0
-	if s.change(t.home, "topic restore %s --apply", t.name) == committed {
-		t.exists.value = true
-		t.isRecreated = true
-		// The last point of the topic may precede its last changes.
-		t.forgetChanges()
-		for _, g := range s.groupsOf(t) {
-			g.forgetAll()
-		}
+	s.require("a healthy cluster does not restore "+t.name, t.home.Run("topic restore "+t.name+" --apply").Err())
+	restoredDeleted.report()
+	t.exists.value = true
+	t.isRecreated = true
+	// The last point of the topic may precede its last changes.
+	t.forgetChanges()
+	for _, g := range s.groupsOf(t) {
+		g.forgetAll()
 	}
 	s.startClients()
 }
@@ -197,6 +197,7 @@ func (s *simulation) restoreCluster(arguments) {
 	}
 	s.restoreArchive(c, false)
 	s.check()
+	restoredCluster.report()
 }
 
 var lastWholePoint = regexp.MustCompile(`restore the last whole point before it with --at (\d+)`)
@@ -208,6 +209,9 @@ func (s *simulation) restoreArchive(c *site, isAfterShutdown bool) {
 	for _, m := range c.Machines {
 		m.Wipe()
 	}
+	// The restore creates a new cluster.
+	c.configureFounders()
+	clear(c.past)
 	c.drained = nil
 	s.forgetTrash()
 	c.Start("--restore", world.ArchiveDir)

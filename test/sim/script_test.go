@@ -65,7 +65,10 @@ func onGroup(run func(*simulation, *group, arguments)) func(*simulation, argumen
 }
 
 var basicActions = []action{
-	{"cluster 1|3|3|3 archive", 0, (*simulation).addSite},
+	{"cluster 1|3|5", 0, (*simulation).addSite},
+	{"grow", 0, (*simulation).grow},
+	{"rebalance", 0, (*simulation).rebalance},
+	{"disaster stop|kill|power DAMAGE 0|1|2", 0, (*simulation).strike},
 	{"wait 100ms|1s|3s|10s", 0, func(_ *simulation, a arguments) { time.Sleep(a.duration(0)) }},
 	{"check", 4, func(s *simulation, _ arguments) { s.check() }},
 	{"status", 4, (*simulation).checkStatus},
@@ -92,6 +95,7 @@ func (s *simulation) step(line string) {
 		return
 	}
 	fmt.Printf("%-44s # %v\n", strings.Join(words, " "), s.Elapsed().Round(time.Second))
+	s.NoteStep(strings.Join(words, " "))
 	s.Tracef("step: %s", line)
 	s.killAfter = 0
 	if words[0] == "interrupt" {
@@ -148,6 +152,8 @@ func (s *simulation) choices(argument string) (values []string) {
 				values = append(values, t.name)
 			}
 		}
+	case "DAMAGE":
+		return []string{s.drawDamage()}
 	case "GROUP":
 		return slices.Sorted(maps.Keys(s.groups))
 	case "TRANSFORMER", "ZOMBIE":

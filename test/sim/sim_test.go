@@ -21,9 +21,10 @@ var (
 	scripts   = flag.String("sim.scripts", "testdata/*.script", "a `pattern` for the files that TestScripts runs")
 )
 
-// forEachSeed runs a simulation for each seed.
-func forEachSeed(parent *testing.T, run func(*simulation)) {
+// forEachSeed runs a simulation for each seed. The census is complete when the cleanups of the test run.
+func forEachSeed(parent *testing.T, run func(*simulation)) *census {
 	parent.Parallel()
+	effects := &census{counts: map[effect]int{}}
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
 		parent.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -31,13 +32,22 @@ func forEachSeed(parent *testing.T, run func(*simulation)) {
 			if parent.Failed() && flag.Lookup("test.failfast").Value.String() == "true" {
 				return
 			}
-			clitest.Run(t, seed, func(w *world.World) {
-				s := newSimulation(w)
-				run(s)
-				s.finish()
-			})
+			if world.IsChild() {
+				simulate(t, seed, run)
+			} else {
+				effects.add(world.RunChild(t))
+			}
 		})
 	}
+	return effects
+}
+
+func simulate(t *testing.T, seed uint64, run func(*simulation)) {
+	clitest.Run(t, seed, func(w *world.World) {
+		s := newSimulation(w)
+		run(s)
+		s.finish()
+	})
 }
 
 // populate gives a new cluster its first topics, clients and permissions.
@@ -51,14 +61,23 @@ func (s *simulation) populate() {
 	s.step("wait 5s")
 }
 
+// TestSeeds gives a cluster a random past, and then damages and recovers it.
 func TestSeeds(t *testing.T) {
-	forEachSeed(t, func(s *simulation) {
-		s.do("cluster")
+	effects := forEachSeed(t, func(s *simulation) {
+		line := s.expand("cluster 1|1|1|1|3|3|3|3|3|5 archive|archive| quiet|quiet|quiet|")
+		if strings.HasPrefix(line, "cluster 1") && s.Rand.IntN(4) > 0 {
+			line += " takeover"
+		}
+		s.step(line)
 		s.populate()
 		s.do("transact", "transform", "join", "join")
 		actions := slices.Concat(basicActions, clientActions, faultActions, limpingActions, commandActions)
-		s.improvise(*stepCount, actions)
+		s.improvise(*stepCount/2, actions)
+		s.improvisePast()
+		s.improvise(*stepCount/2, actions)
+		s.do("disaster")
 	})
+	t.Cleanup(func() { effects.report(t) })
 }
 
 // TestLimpingSeeds has three nodes, and meets slow ones far more often than TestSeeds.

@@ -27,23 +27,29 @@ type simulation struct {
 	producers []*producer
 	link      link
 
-	hasPromoted  bool
-	wasCorrupted map[*world.Machine]bool
+	hasPromoted   bool
+	isCorrupted   map[*world.Machine]bool // until a check has awaited the scrub
+	hasFaultyDisk map[*world.Machine]bool
+	isPlanRead    map[string]bool // by the name of its file
 
 	pace      time.Duration // the mean time between two writes of a producer
 	killAfter int           // interrupts the next command that changes something; see world.Command
 	names     int           // how many names have been given out
+	disasters int
 }
 
 // site is a cluster, with the faults that it has had since it was last checked.
 type site struct {
 	*world.Cluster
 	hasArchive    bool
-	isDown        map[*world.Machine]bool // a step has ended the node, or given it a reason to exit
+	past          map[effect]bool
+	mayExit       map[*world.Process]bool // a step has ended the process, or its disk has been faulty
 	damaged       *world.Machine          // the only one that may have lost data
 	drained       *world.Machine
 	wasFull       bool
 	hasWrongClock bool
+	// mayTakeOverArchive means that the cluster may have lost the metadata which names its newest manifest.
+	mayTakeOverArchive bool
 
 	careless        application
 	hasSmallBudgets bool
@@ -90,21 +96,25 @@ var quickSettings = append([]string{
 
 func newSimulation(w *world.World) *simulation {
 	return &simulation{
-		World:        w,
-		topics:       map[string]*topic{},
-		groups:       map[string]*group{},
-		users:        map[string]*user{"alice": {}, "bob": {}},
-		wasCorrupted: map[*world.Machine]bool{},
-		pace:         500 * time.Millisecond,
+		World:         w,
+		topics:        map[string]*topic{},
+		groups:        map[string]*group{},
+		users:         map[string]*user{"alice": {}, "bob": {}},
+		isCorrupted:   map[*world.Machine]bool{},
+		hasFaultyDisk: map[*world.Machine]bool{},
+		isPlanRead:    map[string]bool{},
+		pace:          500 * time.Millisecond,
 	}
 }
 
-// addSite starts a cluster. Its arguments are the number of nodes, and the words "archive" and "defaults".
+// addSite starts a cluster. Its arguments are the number of nodes, and the words "archive", "defaults", "quiet" and
+// "takeover".
 func (s *simulation) addSite(a arguments) {
 	c := &site{
 		Cluster:    s.NewCluster(a.number(0), securitySettings...),
 		hasArchive: slices.Contains(a, "archive"),
-		isDown:     map[*world.Machine]bool{},
+		past:       map[effect]bool{},
+		mayExit:    map[*world.Process]bool{},
 	}
 	if c.hasArchive {
 		c.Settings = append(c.Settings, "chronik.archive.url="+world.ArchiveDir)
@@ -112,8 +122,12 @@ func (s *simulation) addSite(a arguments) {
 	if !slices.Contains(a, "defaults") {
 		c.Settings = append(c.Settings, quickSettings...)
 	}
-	for _, m := range c.Machines {
-		addSASLListener(m)
+	if slices.Contains(a, "quiet") {
+		s.pace *= 3
+	}
+	c.configureFounders()
+	if slices.Contains(a, "takeover") {
+		s.takeOver(c)
 	}
 	s.sites = append(s.sites, c)
 	c.Start()
@@ -127,11 +141,8 @@ func (s *simulation) addSite(a arguments) {
 	})
 }
 
-func addSASLListener(m *world.Machine) {
-	m.Settings = []string{
-		fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_PLAINTEXT://%s", m.Address(world.KafkaPort), m.Address(saslPort)),
-	}
-}
+// stopAll shuts the cluster down. It has the form that endNodes takes.
+func (c *site) stopAll(...*world.Machine) { c.Stop() }
 
 func (c *site) admin() *kadm.Client { return kadm.NewClient(c.Client(clientOptions...)) }
 

@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,11 @@ import (
 
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
+)
+
+var (
+	firstTakeoverSeed = flag.Uint64("takeover.from", 1, "the first seed of TestTakeoverSeeds")
+	takeoverSeeds     = flag.Uint64("takeover.seeds", 2, "the number of seeds of TestTakeoverSeeds")
 )
 
 // newKafkaVolume returns a node that has not started, with the log directory of an archive in testdata.
@@ -41,7 +47,7 @@ func expectUndo(w *world.World, c *world.Cluster) {
 // TestTakeoverSeeds kills a node and cuts its power at random writes of its takeover and of its first startup.
 func TestTakeoverSeeds(t *testing.T) {
 	t.Parallel()
-	for seed := *firstRecoverySeed; seed < *firstRecoverySeed+*recoverySeeds; seed++ {
+	for seed := *firstTakeoverSeed; seed < *firstTakeoverSeed+*takeoverSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			clitest.Run(t, seed, func(w *world.World) {

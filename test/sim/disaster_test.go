@@ -1,0 +1,303 @@
+package sim
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"chronik.dev/chronik/broker/stats"
+	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/raftdump"
+	"chronik.dev/chronik/repair/clusterplan"
+	"chronik.dev/chronik/test/sim/world"
+)
+
+// disaster is an outage of a whole cluster, in which any number of nodes lose data.
+type disaster struct {
+	*simulation
+	site *site
+
+	snapshots  map[*world.Machine]*vfstest.Mem
+	snapshotAt time.Time
+	late       *topic // created after the snapshots
+	altered    *topic // has got lateSetting after the snapshots; may be nil
+
+	ending  string            // stop, kill or power
+	layout  kadm.TopicDetails // at that time
+	damages map[*world.Machine]string
+
+	lost     []*world.Machine // the nodes that the operator has declared lost
+	peers    string           // the list with which `recover` has said to start empty nodes, or ""
+	hasNewID bool             // no disk had the ID of the cluster
+	stated   []clusterplan.Loss
+	votes    map[ballot]uint64
+}
+
+type ballot struct{ member, term uint64 }
+
+// A damage is "snapshot", "host", "disk", or the patterns of the files that a node loses.
+var (
+	partialDamages = []string{
+		"raft/hardstate.*", "raft", "raft/*.wal", "raft/snapshots", "wal", "wal/checkpoint.*", "identity.*",
+		"raft+identity.*", "raft+wal", "topics/*-0", "topics/t1-0", "snapshot", "snapshot",
+	}
+	allDamages = append([]string{"disk", "disk", "host", "host"}, partialDamages...)
+)
+
+// drawDamage returns a list such as "3:raft+wal,1:host".
+func (s *simulation) drawDamage() string {
+	machines := s.lastSite().Machines
+	var list []string
+	kinds := partialDamages // one node keeps its disk, or there would be nothing to recover
+	for _, i := range s.Rand.Perm(len(machines))[:max(1+s.Rand.IntN(len(machines)), 1+s.Rand.IntN(len(machines)))] {
+		list = append(list, fmt.Sprintf("%d:%s", machines[i].Number, kinds[s.Rand.IntN(len(kinds))]))
+		kinds = allDamages
+	}
+	return strings.Join(list, ",")
+}
+
+// strike ends all nodes of a healthy cluster under load, damages some, and lets the operator run `chronik recover`.
+// Its arguments are the way in which the nodes end, the damage, and the number of applications to interrupt.
+func (s *simulation) strike(a arguments) {
+	c := s.lastSite()
+	d := &disaster{
+		simulation: s, site: c, ending: a[0], snapshots: map[*world.Machine]*vfstest.Mem{},
+		damages: map[*world.Machine]string{}, votes: map[ballot]uint64{},
+	}
+	s.check()
+	if c.hasArchive {
+		s.awaitArchive(c)
+		c.past[pastArchive] = true
+	}
+	d.outdateSnapshots()
+	d.layout = s.listTopics(c)
+	ends := map[string]func(...*world.Machine){"stop": c.stopAll, "kill": s.Kill, "power": s.CutPower}
+	s.endNodes(ends[d.ending], c.Machines...)
+	s.stopClients(nil)
+	d.noteVotes()
+	if d.damage(a[1]) {
+		c.reportPast()
+	}
+	s.NoteDisks()
+	d.bringBack(a.number(2))
+	if len(d.lost) > 0 {
+		d.replaceLostNodes()
+		d.bringBack(a.number(2))
+	}
+	d.acceptLosses()
+	s.checkAtRest()
+	d.checkAgreement()
+	s.settle()
+	c.mayTakeOverArchive = false
+	s.startClients()
+}
+
+const lateSetting = "max.message.bytes"
+
+// lateValue returns a value of lateSetting that no earlier disaster has used.
+func (d *disaster) lateValue() string { return fmt.Sprint(2_000_000 + d.snapshotAt.Unix()%1_000_000) }
+
+// outdateSnapshots takes a snapshot of each disk, and then changes records and metadata.
+func (d *disaster) outdateSnapshots() {
+	time.Sleep(2 * time.Second)
+	d.snapshotAt = time.Now()
+	for _, m := range d.site.Machines {
+		d.snapshots[m] = m.Disk().Kill()
+	}
+	if topics := d.liveTopics(); len(topics) > 0 {
+		d.altered = topics[0]
+		line := fmt.Sprintf("config set topic %s %s=%s", d.altered.name, lateSetting, d.lateValue())
+		d.require(line, d.site.Run(line).Err())
+	}
+	d.disasters++
+	name := fmt.Sprint("late", d.disasters)
+	d.createTopic(arguments{name, "3", "delete"})
+	if d.late = d.topics[name]; d.late.exists.is(true) { // a drain may have left too few nodes
+		d.checkWritable(d.late)
+	}
+	time.Sleep(2 * time.Second) // no node can notice the loss of another's last second
+}
+
+// damage applies a list of drawDamage, and reports whether any node has lost something.
+func (d *disaster) damage(list string) bool {
+	for entry := range strings.SplitSeq(list, ",") {
+		node, kind, _ := strings.Cut(entry, ":")
+		for _, m := range d.selectMachines(node) {
+			switch kind {
+			case "snapshot":
+				m.SetDisk(d.snapshots[m])
+			case "host":
+				d.lost = append(d.lost, m)
+			case "disk":
+				m.RemoveFiles(m.DataDir(), "*")
+			default:
+				if m.RemoveFiles(ownDir(m), strings.Split(kind, "+")...) == 0 {
+					continue
+				}
+			}
+			d.damages[m] = kind
+		}
+	}
+	return len(d.damages) > 0
+}
+
+// startWaiting starts a node as `recover` asks for, so that it stays reachable if it cannot serve.
+func startWaiting(m *world.Machine) { m.Start("--set", "chronik.recovery.wait=true") }
+
+// bringBack starts the nodes that are not lost, and runs `chronik recover` until it has nothing to do.
+func (d *disaster) bringBack(interruptions int) {
+	line := "recover -o json --bootstrap " + d.site.Bootstrap()
+	for _, m := range d.site.Machines {
+		if slices.Contains(d.lost, m) {
+			line += fmt.Sprint(" --lost ", m.NodeID)
+		} else {
+			startWaiting(m)
+		}
+	}
+	time.Sleep(time.Duration(5+d.Rand.IntN(12)) * time.Second)
+	keep := ""
+	var plan clusterplan.Plan
+	for round := range 12 {
+		time.Sleep(time.Duration(3+2*round) * time.Second)
+		d.checkExits()
+		d.noteVotes()
+		plan = d.makePlan(line + keep)
+		isWaiting := slices.ContainsFunc(plan.Nodes, func(n stats.NodeRow) bool {
+			return n.State != stats.StateServing && n.State != stats.StateSilent
+		})
+		switch {
+		case len(plan.Options) > 1:
+			keep = fmt.Sprint(" --keep ", *plan.Options[d.Rand.IntN(len(plan.Options))].Keep)
+		case plan.ID != "":
+			d.stated = append(d.stated, plan.Loss)
+			d.hasNewID = d.hasNewID || plan.ClusterID == ""
+			d.apply(plan.Next[len(plan.Next)-1], interruptions > 0)
+			interruptions--
+		case !plan.IsBlocked && !isWaiting:
+			return
+		}
+	}
+	d.failf("the cluster does not come back: %s %q", plan.Diagnosis, plan.Next)
+}
+
+func (d *disaster) makePlan(line string) clusterplan.Plan {
+	r := d.exec(world.Command{Line: line})
+	var document struct{ Data clusterplan.Plan }
+	if (r.Code != 0 && r.Code != exitRefused) || json.Unmarshal([]byte(r.Stdout), &document) != nil {
+		d.failf("recover makes no plan: %v", r.Err())
+	}
+	plan := document.Data
+	fmt.Printf("#   recover: %s\n", plan.Diagnosis)
+	for _, text := range slices.Concat(plan.Actions, plan.Loss.Describe()) {
+		fmt.Printf("#     %.110s\n", text)
+	}
+	return plan
+}
+
+// apply applies a plan. With interrupt, the command or some nodes end after a random number of writes.
+func (d *disaster) apply(line string, interrupt bool) {
+	command := world.Command{Line: line + " --timeout 3m"}
+	var victims []*world.Machine
+	if interrupt && d.Rand.IntN(4) == 0 {
+		command.KillAfter = 1 + d.Rand.IntN(30)
+	} else if interrupt {
+		for _, m := range d.site.Machines {
+			if m.IsRunning() && d.Rand.IntN(2) == 0 {
+				m.KillAfterWrites(1 + d.Rand.IntN(1+d.Rand.IntN(200)))
+				victims = append(victims, m)
+			}
+		}
+	}
+	p := d.Start(command)
+	killed := 0
+	for !p.HasExited() {
+		time.Sleep(time.Duration(1+d.Rand.IntN(1+min(19, 10*len(victims)))) * time.Second)
+		killed += d.restartKilled(victims)
+	}
+	for _, m := range victims {
+		m.KillAfterWrites(0)
+	}
+	killed += d.restartKilled(victims)
+	r := p.Wait()
+	d.Tracef("exit code %d\n%s", r.Code, r.Output())
+	fmt.Printf("#   the application exits with %d, and %d nodes were killed\n", r.Code, killed)
+	d.checkOwnFault(line, r)
+	if killed > 0 || r.Code == world.Killed {
+		planInterrupted.report()
+	} else if r.Code != 0 && r.Code != exitStale {
+		d.failf("the plan fails: %v", r.Err())
+	}
+	if r.Code == 0 {
+		planApplied.report()
+		d.site.past[pastRecovery] = true
+	}
+	if m := advisedPeers.FindStringSubmatch(r.Output()); m != nil {
+		d.peers = m[1]
+	}
+}
+
+// restartKilled starts the nodes that have been killed, and returns their number. Some have also lost what they had not
+// fsynced.
+func (d *disaster) restartKilled(victims []*world.Machine) (count int) {
+	for _, m := range victims {
+		if m.IsRunning() || m.Process().Wait().Code != world.Killed {
+			continue
+		}
+		if d.Rand.IntN(2) == 0 {
+			m.SetDisk(m.Disk().CrashMode(d.Rand, vfstest.Random))
+		}
+		startWaiting(m)
+		count++
+	}
+	return count
+}
+
+// replaceLostNodes gives empty disks to all lost nodes but the first, which returns with its old one.
+func (d *disaster) replaceLostNodes() {
+	for i, m := range d.lost {
+		if i == 0 && !d.hasNewID { // the volume of another cluster is always rejected
+			fmt.Printf("#   node %d returns\n", m.Number)
+			continue
+		}
+		m.Wipe()
+		if d.peers != "" {
+			configure(m, d.peers)
+		}
+	}
+	d.lost = nil
+}
+
+// noteVotes reads the vote of each node whose HardState is intact, and checks that no member votes twice in a term.
+func (d *disaster) noteVotes() {
+	for _, m := range d.site.Machines {
+		dir, err := raftdump.Open(raftdump.Options{FS: m.Disk().Kill(), Path: ownDir(m)})
+		if err != nil {
+			continue
+		}
+		state, err := dir.RecoverableState()
+		if err != nil || state.StartupReport == nil || state.StartupReport.Vote == 0 {
+			continue
+		}
+		b := ballot{state.Member, state.StartupReport.Term}
+		if vote, hasVoted := d.votes[b]; hasVoted && vote != state.StartupReport.Vote && !d.isRollbackHidden() {
+			d.failf("node %d has voted twice in term %d", m.Number, b.term)
+		}
+		d.votes[b] = state.StartupReport.Vote
+	}
+}
+
+// checkAgreement stops the nodes, and checks that they have the same metadata.
+func (d *disaster) checkAgreement() {
+	c := d.site
+	d.stopClients(nil)
+	d.endNodes(c.stopAll, c.Machines...)
+	d.noteVotes()
+	if len(c.Machines) > 1 {
+		r := d.exec(world.Command{Line: "raft compare", Args: dataDirs(c.Machines)})
+		d.require("the nodes of a healthy cluster differ", r.Err())
+	}
+}

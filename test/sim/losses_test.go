@@ -1,0 +1,224 @@
+package sim
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/repair/clusterplan"
+	"chronik.dev/chronik/test/sim/world"
+)
+
+// offsetRange is a range of one partition, as the plan of a repair names it.
+type offsetRange struct {
+	Topic       string
+	Partition   int32
+	First, Last int64
+}
+
+func (o offsetRange) contains(other offsetRange) bool {
+	return o.Topic == other.Topic && o.Partition == other.Partition && o.First <= other.First &&
+		other.First <= other.Last && other.Last <= o.Last
+}
+
+// readNewLosses returns the losses of the plans that have been applied to a node since the last call.
+func (s *simulation) readNewLosses(m *world.Machine) (losses []offsetRange) {
+	for _, name := range m.Disk().Files() {
+		if path.Base(name) != "plan.json" || s.isPlanRead[name] {
+			continue
+		}
+		var document struct{ Plan struct{ Loss []offsetRange } }
+		text, err := m.Disk().Bytes(name)
+		s.Must(errors.Join(err, json.Unmarshal(text, &document)))
+		s.isPlanRead[name] = true
+		losses = append(losses, document.Plan.Loss...)
+	}
+	return losses
+}
+
+// acceptLossOfRepair allows what the repair of a single node has stated, which must lie within the damage.
+func (s *simulation) acceptLossOfRepair(m *world.Machine, damage offsetRange) {
+	for _, loss := range s.readNewLosses(m) {
+		if !damage.contains(loss) {
+			s.failf("the repair loses %+v, but the damage is %+v", loss, damage)
+		}
+		s.locked(func() {
+			s.topics[loss.Topic].doubt(func(r *record) bool {
+				isCovered := r.offset < 0 || (loss.First <= r.offset && r.offset <= loss.Last)
+				r.isStatedLost = r.isStatedLost || (r.partition == loss.Partition && isCovered)
+				return r.isStatedLost
+			})
+		})
+	}
+}
+
+const anyPartition = -1
+
+// isStated reports whether a plan has stated a loss in a partition.
+func (d *disaster) isStated(topic string, partition int32) bool {
+	return slices.ContainsFunc(d.stated, func(l clusterplan.Loss) bool {
+		return slices.ContainsFunc(l.Topics, func(t clusterplan.TopicLoss) bool {
+			return t.Topic == topic && (partition == anyPartition || slices.Contains(t.Partitions, partition))
+		})
+	})
+}
+
+// isMetadataLossStated reports whether a plan has said that topics, settings, users and ACLs may be lost.
+func (d *disaster) isMetadataLossStated() bool {
+	return slices.ContainsFunc(d.stated, func(l clusterplan.Loss) bool {
+		return strings.Contains(strings.Join(l.Other, "\n"), "ACLs")
+	})
+}
+
+// mayHaveLost reports whether any partition of a topic is allowed to have lost records.
+func (d *disaster) mayHaveLost(topic string) bool {
+	return d.isStated(topic, anyPartition) || slices.ContainsFunc(d.layout[topic].Partitions.Numbers(),
+		func(partition int32) bool { return d.isLossHidden(topic, partition) })
+}
+
+// hasLost reports whether the damage of a node has hit a name with one of some prefixes.
+func (d *disaster) hasLost(m *world.Machine, prefixes ...string) bool {
+	return slices.ContainsFunc(slices.Concat(prefixes, []string{"snapshot", "host", "disk"}), func(prefix string) bool {
+		return strings.Contains("+"+d.damages[m], "+"+prefix)
+	})
+}
+
+// isRollbackHidden reports whether the restored nodes are a majority, and no node with a newer Raft log starts with
+// them. The manual says that they cannot notice that alone.
+func (d *disaster) isRollbackHidden() bool {
+	restored := 0
+	for _, m := range d.site.Machines {
+		if !d.hasLost(m, "raft", "identity") {
+			return false
+		}
+		if d.damages[m] == "snapshot" {
+			restored++
+		}
+	}
+	return 2*restored > len(d.site.Machines)
+}
+
+// isLossHidden reports whether a partition may go back to a snapshot without any file showing it. That needs the loss
+// of its newer replicas, and of every checkpoint after the snapshot; see "A volume was restored" in the manual.
+func (d *disaster) isLossHidden(topic string, partition int32) bool {
+	isRestored := false
+	for _, m := range d.site.Machines {
+		isReplica := slices.Contains(d.layout[topic].Partitions[partition].Replicas, int32(m.NodeID))
+		isWitness := d.ending == "stop" && !d.hasLost(m, "wal")
+		if isWitness || (isReplica && !d.hasLost(m, "wal", "topics")) {
+			return d.isRollbackHidden()
+		}
+		isRestored = isRestored || (isReplica && d.damages[m] == "snapshot")
+	}
+	return isRestored
+}
+
+// acceptLosses tells the model what the plans have stated, and does what the manual asks for after such a loss.
+func (d *disaster) acceptLosses() {
+	switch {
+	case d.isMetadataLossStated():
+		d.repeatMetadataChanges()
+	case d.isRollbackHidden():
+		d.late.exists.note(undecided, false)
+	case d.altered != nil:
+		if r := d.site.Run("topic describe " + d.altered.name); !strings.Contains(r.Stdout, d.lateValue()) {
+			d.failf("%s is lost, and no plan has said so:\n%s", lateSetting, r.Output())
+		}
+	}
+	d.site.mayTakeOverArchive = d.isMetadataLossStated() || d.isRollbackHidden()
+	d.locked(func() {
+		for _, t := range slices.Concat(sorted(d.topics), d.outputs) {
+			d.doubtRecords(t)
+		}
+	})
+	for _, g := range sorted(d.groups) {
+		d.doubtProgress(g)
+	}
+}
+
+func (d *disaster) doubtRecords(t *topic) {
+	// The markers of a transaction follow its acknowledgement.
+	isLate := isAfter(d.snapshotAt.Add(-time.Second))
+	mayAbort := d.mayHaveLost(metadata.TransactionTopic)
+	t.doubt(func(r *record) bool {
+		return d.isStated(t.name, r.partition) ||
+			(isLate(r) && (d.isLossHidden(t.name, r.partition) || (mayAbort && r.isTransactional)))
+	})
+	if d.isStated(t.name, 0) {
+		t.goneBefore = 0 // the log start offset is lost with the checkpoint
+	}
+}
+
+func (d *disaster) doubtProgress(g *group) {
+	state := metadata.OffsetsTopic
+	if g.kind == "share" {
+		state = metadata.ShareStateTopic
+	}
+	if d.mayHaveLost(state) || d.mayHaveLost(metadata.OffsetsTopic) {
+		g.forgetAll()
+	}
+	// New records may get the offsets of lost ones, and an application must write its lost output again.
+	hasLostOutput := g.output != nil && (d.mayHaveLost(g.output.name) || d.mayHaveLost(metadata.TransactionTopic))
+	if !hasLostOutput && !d.mayHaveLost(g.topic.name) {
+		return
+	}
+	if !g.topic.exists.is(true) {
+		delete(d.groups, g.name)
+		return
+	}
+	line := fmt.Sprintf("group reset-offsets %s --topic %s --to beginning --apply", g.name, g.topic.name)
+	d.require(line, world.Retry(time.Minute, func() error {
+		if r := d.site.Run(line); r.Code != exitNotFound {
+			return r.Err()
+		}
+		return nil
+	}))
+	g.forgetAll()
+}
+
+// repeatMetadataChanges is the review after a loss of metadata; see docs/recovery/crash.md.
+func (d *disaster) repeatMetadataChanges() {
+	c := d.site
+	run := func(format string, args ...any) {
+		line := fmt.Sprintf(format, args...)
+		d.require(line, c.Run(line).Err())
+	}
+	d.forgetDeletedTopics()
+	listed := d.listTopics(c)
+	for _, t := range sorted(d.topics) {
+		if !listed.Has(t.name) {
+			d.forgetTopic(t)
+			continue
+		}
+		policy := map[bool]string{false: "delete", true: "compact"}[t.isCompacted]
+		run("topic alter %s --set retention.ms=%d --set cleanup.policy=%s --yes", t.name,
+			t.retentionSetting.value.Milliseconds(), policy)
+	}
+	maps.DeleteFunc(d.groups, func(_ string, g *group) bool { return g.output != nil && !listed.Has(g.output.name) })
+	for _, g := range sorted(d.groups) {
+		if !d.configureGroup(g) {
+			d.failf("a healthy cluster rejects the settings of group %s", g.name)
+		}
+	}
+	for _, u := range d.users {
+		u.exists.note(undecided, !u.exists.value)
+		u.mayRead.note(undecided, !u.mayRead.value)
+	}
+	run("config set cluster chronik.memory.bytes=0 min.insync.replicas=%d", min(2, len(c.Machines)))
+	run("cluster resume-deletion --apply")
+}
+
+// forgetDeletedTopics ends the checks of the topics in the trash.
+func (s *simulation) forgetDeletedTopics() {
+	for _, t := range s.topics {
+		if !t.exists.value {
+			s.forgetTopic(t)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// effect is something that a run has seen happen. A step that was skipped or has failed has none.
+type effect string
+
+// The kinds of past that a cluster can have when a disaster damages it.
+const (
+	pastGrowth        effect = "damage after growth"
+	pastReplacement   effect = "damage after the replacement of a node's disk"
+	pastRemoval       effect = "damage after the removal of a node"
+	pastTransactions  effect = "damage after transactions"
+	pastArchive       effect = "damage with an archive"
+	pastTakeover      effect = "damage after a takeover"
+	pastGrownTakeover effect = "damage after a takeover and growth"
+	pastCompaction    effect = "damage after compaction"
+	pastRecovery      effect = "damage after an earlier recovery"
+)
+
+// The effects of steps that do not always apply.
+const (
+	planApplied     effect = "a plan of recover applied"
+	planInterrupted effect = "a plan of recover interrupted"
+	restoredAs      effect = "a topic restored under a new name"
+	restoredInPlace effect = "a topic restored in place"
+	restoredDeleted effect = "a deleted topic restored"
+	restoredCluster effect = "a cluster restored under load"
+)
+
+var (
+	pasts = []effect{
+		pastGrowth, pastReplacement, pastRemoval, pastTransactions, pastArchive, pastTakeover, pastGrownTakeover,
+		pastCompaction, pastRecovery,
+	}
+	stepEffects = []effect{planApplied, planInterrupted, restoredAs, restoredInPlace, restoredDeleted, restoredCluster}
+)
+
+func (e effect) line() string { return fmt.Sprintf("#   effect: %s\n", e) }
+
+// report prints an effect, for the process that runs all seeds.
+func (e effect) report() { fmt.Print(e.line()) }
+
+// reportPast reports what a cluster has been through.
+func (c *site) reportPast() {
+	c.past[pastGrownTakeover] = c.past[pastTakeover] && c.past[pastGrowth]
+	for _, e := range pasts {
+		if c.past[e] {
+			e.report()
+		}
+	}
+}
+
+// notePastOfRecords notes what the content of a topic proves. The content must agree with the history.
+func (c *site) notePastOfRecords(h *history, content []stored) {
+	if slices.ContainsFunc(content, func(r stored) bool { return h.records[r.serial].isTransactional }) {
+		c.past[pastTransactions] = true
+	}
+	acknowledged := 0
+	for _, r := range h.records {
+		if r.outcome == committed {
+			acknowledged++
+		}
+	}
+	if h.isCompacted && len(content) < acknowledged {
+		c.past[pastCompaction] = true
+	}
+}
+
+// improvisePast runs the sequences that single random steps would complete too rarely.
+func (s *simulation) improvisePast() {
+	c := s.lastSite()
+	oneIn := func(n int) bool { return s.Rand.IntN(n) == 0 }
+	if len(c.Machines) == 1 && !oneIn(3) {
+		s.do("grow")
+	}
+	if len(c.Machines) == 3 && oneIn(3) {
+		s.do("add-node", "rebalance")
+	}
+	if len(c.Machines) > 3 && oneIn(2) {
+		s.do("drain", "end-drain")
+	}
+	if len(c.Machines) > 1 && oneIn(8) {
+		s.do("wipe")
+	}
+	if oneIn(4) {
+		s.do("disaster")
+	}
+}
+
+// census counts the seeds that have had each effect.
+type census struct {
+	mu     sync.Mutex
+	seeds  int
+	counts map[effect]int
+}
+
+// A run of censusSeeds seeds must have had each past in minSeedsWithPast of them, and each other effect at all.
+const (
+	censusSeeds      = 300
+	minSeedsWithPast = 30
+)
+
+func (c *census) add(output string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.seeds++
+	for _, e := range slices.Concat(pasts, stepEffects) {
+		if strings.Contains(output, e.line()) {
+			c.counts[e]++
+		}
+	}
+}
+
+func (c *census) report(t *testing.T) {
+	fmt.Printf("of %d seeds that have passed:\n", c.seeds)
+	for _, e := range slices.Concat(pasts, stepEffects) {
+		fmt.Printf("%5d  %s\n", c.counts[e], e)
+		minimum := 1
+		if slices.Contains(pasts, e) {
+			minimum = minSeedsWithPast
+		}
+		if c.seeds >= censusSeeds && c.counts[e] < minimum {
+			t.Errorf("only %d of %d seeds had %s, want at least %d", c.counts[e], c.seeds, e, minimum)
+		}
+	}
+}
