@@ -89,7 +89,8 @@ func TestOldestFailedRunsAreRemoved(t *testing.T) {
 	add("running", logFile, 3*time.Hour)
 	add("killed", logFile, 2*maxRunTime)
 	pruneRuns(root)
-	for run, want := range map[string]bool{"0": true, "older": true, "oldest": false, "running": true, "killed": false} {
+	isKept := map[string]bool{"0": true, "older": true, "oldest": false, "running": true, "killed": false}
+	for run, want := range isKept {
 		if _, err := os.Stat(filepath.Join(root, run)); (err == nil) != want {
 			t.Errorf("run %s is kept: %v, want %v", run, err == nil, want)
 		}
