@@ -77,6 +77,12 @@ func (b *Broker) describeService(image *metadata.Image) *stats.Service {
 // addPartitionService adds a partition that has no leader, or that this node leads and does not serve.
 func (b *Broker) addPartitionService(s *stats.Service, image *metadata.Image, t *metadata.Topic, index int32) {
 	p, name := &t.Partitions[index], ident.PartitionName{Topic: t.Name, Partition: index}
+	running := 0
+	for _, id := range p.Replicas {
+		if image.Brokers[id] != nil && !image.Brokers[id].Fenced {
+			running++
+		}
+	}
 	switch {
 	case p.Leader < 0:
 		s.Unserved = append(s.Unserved, name)
@@ -84,15 +90,16 @@ func (b *Broker) addPartitionService(s *stats.Service, image *metadata.Image, t 
 		down := slices.DeleteFunc(slices.Clone(p.Replicas), func(id int32) bool {
 			return image.Brokers[id] == nil || !image.Brokers[id].Fenced
 		})
-		hasCandidate := slices.ContainsFunc(p.Replicas, func(id int32) bool {
-			return image.Brokers[id] != nil && !image.Brokers[id].Fenced
-		})
 		s.Stalled = append(s.Stalled,
-			stats.StalledPartition{PartitionName: name, WaitsFor: down, HasNoCandidate: !hasCandidate})
+			stats.StalledPartition{PartitionName: name, WaitsFor: down, HasNoCandidate: running == 0})
 	case p.Leader == b.env.NodeID:
 		l, err := b.leaders.Lookup(t, index)
-		if err != nil || b.CheckHighWatermark(l) != nil {
-			s.Unserved = append(s.Unserved, name)
+		if err == nil && b.CheckHighWatermark(l) == nil {
+			return
+		}
+		s.Unserved = append(s.Unserved, name)
+		if err == nil && running < min(b.meta.TopicMinISR(t.Name), len(p.Replicas)) {
+			s.LacksFollowers = append(s.LacksFollowers, name)
 		}
 	}
 }

@@ -90,6 +90,8 @@ type Service struct {
 	Unrepairable     []ident.PartitionName `json:"unrepairable"`
 	IsDeletionOnHold bool                  `json:"deletion_on_hold"`
 	NextLSN          uint64                `json:"next_lsn"` // of this node's WAL
+	// LacksFollowers lists those of Unserved whose high watermark cannot advance, because too few replicas are running.
+	LacksFollowers []ident.PartitionName `json:"lacks_followers,omitempty"`
 }
 
 // NeedsRepair reports whether a node serves, but has files that only a repair plan can fix. s may be nil.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/stats"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/exit"
@@ -55,6 +56,8 @@ type serviceWait struct {
 	lastElection time.Time
 	stalledSince time.Time
 	homeless     []ident.PartitionName // sorted; they cannot serve before a lost node is replaced
+	// unconfirmed have a leader, but serve only when a replaced node has confirmed their ends.
+	unconfirmed map[ident.PartitionName]bool
 }
 
 // checkRepairs returns which nodes have yet to carry out the decision, or "".
@@ -92,6 +95,12 @@ func (w *serviceWait) checkService(ctx context.Context, s *survey) (waiting stri
 	stalls := classifyStalls(nodes, func(id int32) bool { return slices.Contains(w.order.Lost, id) })
 	if w.goal.HasLostNodes {
 		w.homeless = stalls.homeless
+		w.unconfirmed = map[ident.PartitionName]bool{}
+		for _, n := range nodes {
+			for _, tp := range n.Service.LacksFollowers {
+				w.unconfirmed[tp] = true
+			}
+		}
 	}
 	due := where(stalls.due, func(tp ident.PartitionName) bool {
 		_, isStated := slices.BinarySearchFunc(w.goal.MayLose, tp, ident.PartitionName.Compare)
@@ -117,7 +126,11 @@ func (w *serviceWait) describeShortfall(nodes []*node) (waiting string, err erro
 	isStalled := false
 	canServe := func(tp ident.PartitionName) bool {
 		_, isHomeless := slices.BinarySearchFunc(w.homeless, tp, ident.PartitionName.Compare)
-		return !isHomeless
+		return !isHomeless && !w.unconfirmed[tp]
+	}
+	// A coordinator loads its partition only when all of it is committed.
+	blocksCoordinator := func(tp ident.PartitionName) bool {
+		return w.unconfirmed[tp] && (tp.Topic == metadata.OffsetsTopic || tp.Topic == metadata.TransactionTopic)
 	}
 	for _, n := range nodes {
 		for _, tp := range where(n.Service.Unserved, canServe) {
@@ -131,7 +144,7 @@ func (w *serviceWait) describeShortfall(nodes []*node) (waiting string, err erro
 		case n.Service.UnderMinISR > 0 && !w.goal.HasLostNodes:
 			waiting = "replicas to catch up, so that " + humanize.Count(n.Service.UnderMinISR, "partition") +
 				" can accept acks=all"
-		case n.Service.IsLoading && waiting == "":
+		case n.Service.IsLoading && waiting == "" && !slices.ContainsFunc(n.Service.Unserved, blocksCoordinator):
 			waiting = "the coordinators of " + n.String()
 		}
 	}
@@ -173,6 +186,9 @@ func (w *serviceWait) reportResult(s *survey, decision datadir.Decision) {
 		return
 	}
 	w.event("the cluster serves, with %s", nameNodes(serving))
+	if n := len(w.unconfirmed); n > 0 {
+		w.event("until the missing nodes run again, consumers cannot read the end of %s", humanize.Count(n, "partition"))
+	}
 	w.report(func(p *Progress) {
 		p.IsDeletionOnHold = slices.ContainsFunc(serving, func(n *node) bool { return n.Service.IsDeletionOnHold })
 		if len(w.order.Lost) > 0 {
