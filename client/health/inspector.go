@@ -105,8 +105,12 @@ func (in *Inspector) collectStatus(avoidDenials bool) (*Status, error) {
 	st.Throttled = in.findThrottled(st, sv, st.UnderReplicated)
 	st.SeparateClusters = <-separate
 	st.applyRules(sv)
-	if st.SeparateClusters != nil && !condition.Has(st.reported, condition.SeparateClusters) {
-		st.add(st.adviseSeparateClusters())
+	// This step comes first, because the advice for missing nodes does not help while they form another cluster.
+	for _, c := range st.Problems {
+		if c.Kind == condition.SeparateClusters {
+			st.add(c.Next)
+			break
+		}
 	}
 	st.advise(&sv.meta)
 	st.add(adviseListeningNodes(in.ctx, in.dial, st.Nodes, fencedDialTimeout)...)

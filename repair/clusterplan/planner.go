@@ -248,6 +248,13 @@ func (p *planner) checkResponses() bool {
 				"stop or leave out the one that is a copy")
 			return false
 		}
+		if other := s.Contacts.ClusterID; other != "" && p.ClusterID != "" && other != p.ClusterID {
+			p.block(fmt.Sprintf("The directory of %s belongs to cluster %s, and not to cluster %s.",
+				s, other, p.ClusterID),
+				fmt.Sprintf("stop %s, and keep that directory; start the node on its own volume, or on an empty one",
+					s))
+			return false
+		}
 		if s.Staged.IsPending() && !p.checkDecider(s.Staged) {
 			return false
 		}

@@ -284,3 +284,31 @@ func TestRecoverIgnoresRemovedPeer(t *testing.T) {
 		in.plan(in.recoverLine())
 	})
 }
+
+// Lost nodes that are told to restore an archive neither replace the survivors' cluster nor advise emptying it.
+func TestRestoreYieldsToSurvivors(t *testing.T) {
+	runGrown(t, []int{1, 2, 3}, func(in *incident) {
+		in.loseFirstThree()
+		in.recover(" --lost 1,2,3")
+		in.Start("--restore", "file://"+world.ArchiveDir)
+		for _, m := range in.Machines[:3] {
+			in.w.Must(checkContains(m.Process().Wait().Stderr, "has topics that may be newer than the archive"))
+		}
+		in.Start()
+		in.expectOneCluster()
+	})
+}
+
+// No plan can make a node start on the volume of another cluster.
+func TestRecoverNamesForeignVolume(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		m := in.node(3)
+		m.Stop()
+		m.Wipe()
+		m.Start("--set", "chronik.peers=")
+		in.w.Must(awaitReady(in.Machines))
+		m.Stop()
+		in.restart()
+		in.w.Must(checkContains(in.Run("recover").Stdout, "The directory of node 3 belongs to cluster"))
+	})
+}
