@@ -161,6 +161,7 @@ func TestEmptyNodeWarnsItsPeers(t *testing.T) {
 	runGrown(t, []int{1, 2, 3}, func(in *incident) {
 		in.loseFirstThree()
 		in.cutSurvivorsFrom(1, 2)
+		in.node(3).NodeID = 13 // it waits instead of joining, so it sends no handshake to its peers
 		in.Start()
 		in.expectWaiting(in.Machines[:3]...)
 	})
