@@ -81,6 +81,10 @@ func scanOffline(env *Env, st logstate.State, cfg logstate.Config, maxEpoch int3
 	if err != nil {
 		return nil, err
 	}
+	// The file of epochs is written only when a segment ends. A batch that got an older epoch from it would make this
+	// replica seem to have diverged from the others.
+	l.UnlistedFrom = st.End
+	l.MaxEpoch = maxEpoch
 	r, err := l.Scan(nil)
 	if err != nil {
 		return nil, err

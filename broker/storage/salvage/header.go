@@ -322,7 +322,7 @@ func (s *scanner) offsetBySums(pos, stored int64) (offset int64, ok bool) {
 
 // epochFits reports whether the leader epoch of a batch with a valid CRC agrees with the batches around it. The list of
 // epochs has no checksum either, and may be incomplete after a crash, so it decides only for a batch that shares its
-// epoch with neither neighbour.
+// epoch with neither neighbour, and that is not newer than the list.
 func (s *scanner) epochFits(b *Batch) bool {
 	listed := logstate.EpochAt(s.log.Epochs, b.BaseOffset)
 	if b.Magic < 2 || (listed >= 0 && b.LeaderEpoch == listed) {
@@ -344,5 +344,5 @@ func (s *scanner) epochFits(b *Batch) bool {
 			return false
 		}
 	}
-	return listed < 0
+	return listed < 0 || s.log.mayBeUnlisted(b.LeaderEpoch, b.BaseOffset)
 }

@@ -52,13 +52,14 @@ func (r *Replica) deriveEpochs() (epochs []logstate.EpochEntry, knownTo int64) {
 		}
 		n := len(epochs)
 		// No CRC covers an epoch. It is corrupted if it is higher than a later one, and unconfirmed if only the
-		// last batch has it.
+		// last batch has it and the metadata does not vouch for it.
 		peak := r.isPeak(i)
 		switch {
 		case peak:
 		case n == 0:
 			epochs = append(epochs, logstate.EpochEntry{Epoch: c.Epoch, Start: c.First})
-		case epochs[n-1].Epoch < c.Epoch && c.batches == 1 && !slices.ContainsFunc(r.Runs[i+1:], Run.isStored):
+		case epochs[n-1].Epoch < c.Epoch && c.batches == 1 && !slices.ContainsFunc(r.Runs[i+1:], Run.isStored) &&
+			!r.Log.mayBeUnlisted(c.Epoch, c.First):
 			return epochs, knownTo
 		case epochs[n-1].Epoch < c.Epoch:
 			// The earliest possible start keeps the diverged batches of another replica out of a damaged range.

@@ -32,6 +32,9 @@ type Log struct {
 	Dir      string
 	Segments []Segment
 	Epochs   []logstate.EpochEntry // may be empty
+	// Epochs may lack the epochs that began at or after UnlistedFrom, up to MaxEpoch. MaxEpoch is 0 if it is unknown.
+	UnlistedFrom int64
+	MaxEpoch     int32
 	// End is an offset that the log is known to have reached, such as a checkpointed high watermark. If EndExact is
 	// set, it is the log end offset, and OpenTxns, unless it is nil, lists the transactions that are open there.
 	End      int64
@@ -50,6 +53,14 @@ type Log struct {
 	Before vfs.FS
 	// KeepUnproven keeps the batches with a valid CRC inside damaged ranges, although they may be record values.
 	KeepUnproven bool
+}
+
+// mayBeUnlisted reports whether a leader epoch may have begun at an offset after Epochs was written.
+func (l *Log) mayBeUnlisted(epoch int32, offset int64) bool {
+	if n := len(l.Epochs); n > 0 && (epoch <= l.Epochs[n-1].Epoch || offset < l.Epochs[n-1].Start) {
+		return false
+	}
+	return l.MaxEpoch > 0 && epoch <= l.MaxEpoch && offset >= l.UnlistedFrom
 }
 
 // Segment is one .log file.
