@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 	"path/filepath"
 	"slices"
 
@@ -25,6 +26,9 @@ type PartitionOnDisk struct {
 	logstate.Identity
 	Epoch int32 // the highest leader epoch in either
 }
+
+// assumedIndex is the RaftIndex of a partition of which only the directory is known. No command has a lower one.
+const assumedIndex = raftlog.BootstrapIndex + 1
 
 // partitionsOnDisk returns the partitions in the checkpoint and the WAL that were not dropped. If the checkpoint
 // is unreadable, it also scans the partition directories. It does not report WAL damage.
@@ -92,9 +96,8 @@ func (d *Dir) partitionsOnDisk() ([]PartitionOnDisk, error) {
 		if dropped[k] {
 			continue
 		}
-		// Only the partition's directory is known, so assume the lowest index that a command can have.
 		if p.RaftIndex == 0 {
-			p.RaftIndex = raftlog.BootstrapIndex + 1
+			p.RaftIndex = assumedIndex
 		}
 		out = append(out, *p)
 	}
@@ -157,6 +160,7 @@ func TopicsFromDisks(image *metadata.Image, byNode map[int32][]PartitionOnDisk) 
 	// A node that was down may still have an earlier topic of the same name, which its startup quarantines.
 	newest := map[string]uint64{}
 	for _, t := range out.All {
+		t.Index = findCreationIndex(t, image)
 		newest[t.Name] = max(newest[t.Name], t.Index)
 	}
 	out.All = slices.DeleteFunc(out.All, func(t *metadata.Topic) bool { return t.Index < newest[t.Name] })
@@ -174,6 +178,20 @@ func TopicsFromDisks(image *metadata.Image, byNode map[int32][]PartitionOnDisk) 
 	return out, nil
 }
 
+// findCreationIndex returns the lowest index that the metadata has for a topic, or that one of its partitions has.
+func findCreationIndex(t *metadata.Topic, image *metadata.Image) uint64 {
+	index := uint64(math.MaxUint64)
+	if known := image.TopicsByID[t.ID]; known != nil {
+		index = known.Index
+	}
+	for _, p := range t.Partitions {
+		if len(p.Replicas) > 0 {
+			index = min(index, p.Index)
+		}
+	}
+	return index
+}
+
 // addReplica records in a topic that a node has one of its partitions.
 func addReplica(t *metadata.Topic, p PartitionOnDisk, node int32, image *metadata.Image) {
 	for len(t.Partitions) <= int(p.Partition) {
@@ -181,9 +199,13 @@ func addReplica(t *metadata.Topic, p PartitionOnDisk, node int32, image *metadat
 	}
 	q := &t.Partitions[p.Partition]
 	if len(q.Replicas) == 0 {
-		q.Index = p.RaftIndex
 		q.Leader = node
-		t.Index = min(t.Index, p.RaftIndex)
+	}
+	known := image.TopicsByID[t.ID]
+	isRebuilt := known == nil || int(p.Partition) >= len(known.Partitions)
+	// The metadata must agree with a node that still has the index in its checkpoint.
+	if len(q.Replicas) == 0 || (isRebuilt && q.Index == assumedIndex) {
+		q.Index = p.RaftIndex
 	}
 	q.LeaderEpoch = max(q.LeaderEpoch, p.Epoch)
 	if slices.Contains(q.Replicas, node) {
@@ -191,7 +213,7 @@ func addReplica(t *metadata.Topic, p PartitionOnDisk, node int32, image *metadat
 	}
 	// The slices may belong to an image, which is immutable.
 	q.Replicas = append(slices.Clone(q.Replicas), node)
-	if known := image.TopicsByID[t.ID]; known == nil || int(p.Partition) >= len(known.Partitions) {
+	if isRebuilt {
 		q.ISR = q.Replicas
 	}
 }

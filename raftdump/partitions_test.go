@@ -1,0 +1,28 @@
+package raftdump
+
+import (
+	"testing"
+
+	"chronik.dev/chronik/broker/cluster/raftlog"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/logstate"
+)
+
+// TestTopicsFromDisksPreferKnownIndex has a node that has lost its WAL, and with it the index that created a partition.
+func TestTopicsFromDisksPreferKnownIndex(t *testing.T) {
+	const known, assumed = 36, raftlog.BootstrapIndex + 1
+	replica := func(index uint64) []PartitionOnDisk {
+		return []PartitionOnDisk{{Identity: logstate.Identity{Topic: "t", ID: [16]byte{1}, RaftIndex: index}}}
+	}
+	for _, indexes := range [][2]uint64{{known, assumed}, {assumed, known}} {
+		byNode := map[int32][]PartitionOnDisk{1: replica(indexes[0]), 2: replica(indexes[1])}
+		topics, err := TopicsFromDisks(&metadata.Image{}, byNode)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := topics.All[0]; got.Index != known || got.Partitions[0].Index != known {
+			t.Errorf("with the indexes %v, the topic has %d and its partition %d, want %d", indexes, got.Index,
+				got.Partitions[0].Index, known)
+		}
+	}
+}
