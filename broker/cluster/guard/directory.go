@@ -230,15 +230,18 @@ func (g *Directory) ProbeTargets(all bool) []string {
 			targets[address] = true
 		}
 	}
-	if all && !g.life.IsReady() {
-		for _, address := range g.listUnregisteredAddresses() {
-			targets[address] = true
-		}
-	}
+	lacksAddress := false
 	for _, r := range g.meta.Image().Brokers {
 		_, differs := g.differing[r.Member]
 		if r.NodeID != g.NodeID && r.Peer != "" && (all || differs || !g.verified[r.Member]) {
 			targets[r.Peer] = true
+		}
+		lacksAddress = lacksAddress || (r.NodeID != g.NodeID && r.Peer == "")
+	}
+	// A survivor of a recovery may start after this node is ready, and can register only once the leader reaches it.
+	if lacksAddress || (all && !g.life.IsReady()) {
+		for _, address := range g.listUnregisteredAddresses() {
+			targets[address] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(targets))
