@@ -117,7 +117,7 @@ func (l *Loss) Describe() (lines []string) {
 		case t.Topic == metadata.TransactionTopic:
 			internal = append(internal, "the state of transactions may go back, so an open one may be aborted")
 		case t.Topic == metadata.ShareStateTopic:
-			internal = append(internal, "share groups may deliver records again")
+			internal = append(internal, "share groups may deliver records again, or none until their offsets are reset")
 		case len(lines) == maxTopicLines:
 			rest = append(rest, t.Topic)
 		case len(t.Gone) > 0:

@@ -165,7 +165,8 @@ func (d *disaster) doubtProgress(g *group) {
 	}
 	// New records may get the offsets of lost ones, and an application must write its lost output again.
 	hasLostOutput := g.output != nil && (d.mayHaveLost(g.output.name) || d.mayHaveLost(metadata.TransactionTopic))
-	if !hasLostOutput && !d.mayHaveLost(g.topic.name) {
+	hasLostState := g.kind == "share" && d.mayHaveLost(state) // it then receives nothing
+	if !hasLostOutput && !hasLostState && !d.mayHaveLost(g.topic.name) {
 		return
 	}
 	if !g.topic.exists.is(true) {
