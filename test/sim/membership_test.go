@@ -78,6 +78,9 @@ func (s *simulation) grow(arguments) {
 	s.settle()
 	s.require("require two replicas", c.Run("config set cluster min.insync.replicas=2").Err())
 	s.reassignAll(c, "--replicas 3")
+	// The applications get the new bootstrap addresses, because the first node may be removed later.
+	s.stopClients(nil)
+	s.startClients()
 	s.forgetDeletedTopics() // the trash keeps its single replica, which a fault may now destroy
 }
 
