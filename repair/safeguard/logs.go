@@ -73,6 +73,8 @@ type view struct {
 	nodes       map[string]*nodeState
 	memberships map[string]*raftdump.Membership
 	logStarts   map[string]map[string]int64 // by log directory of Apache Kafka and partition
+
+	keepsHeaders bool // see nodeState
 }
 
 func newView(fsys vfs.FS) *view {
@@ -95,7 +97,7 @@ func (v *view) hasNode(dir string) bool {
 }
 
 func (v *view) node(dir string) *nodeState {
-	return cached(v.nodes, dir, func() *nodeState { return readNodeState(v.fs, dir) })
+	return cached(v.nodes, dir, func() *nodeState { return readNodeState(v.fs, dir, v.keepsHeaders) })
 }
 
 func (v *view) membership(dir string) *raftdump.Membership {

@@ -23,15 +23,17 @@ type nodeState struct {
 	checkpointLSN wal.LSN
 	hasCheckpoint bool
 	knowsFrames   bool // every frame of the WAL is intact, or at least identified
+	keepsHeaders  bool // partitionState.headers is filled, which only Reader.Compare needs
 }
 
 // partitionState is the part of a nodeState for one partition.
 type partitionState struct {
-	topic    string    // empty if it is unknown
-	included wal.LSN   // the last frame that the checkpoint includes
-	start    int64     // the log start offset
-	end      int64     // the log end offset, if hasEnd is set
-	inFrames offsetSet // the records in the WAL after the checkpoint, and in parked frames
+	topic    string         // empty if it is unknown
+	included wal.LSN        // the last frame that the checkpoint includes
+	start    int64          // the log start offset
+	end      int64          // the log end offset, if hasEnd is set
+	inFrames offsetSet      // the records in the WAL after the checkpoint, and in parked frames
+	headers  []batch.Header // of the batches in inFrames
 	// staleFrom is the lowest offset at which the WAL truncates the log. The files may still have the old records.
 	staleFrom int64
 	cleaned   []int64 // the base offsets of the segments that a compaction was about to replace
@@ -40,8 +42,8 @@ type partitionState struct {
 	isDropped bool
 }
 
-func readNodeState(fsys vfs.FS, dir string) *nodeState {
-	n := &nodeState{partitions: map[ident.TopicPartition]*partitionState{}}
+func readNodeState(fsys vfs.FS, dir string, keepsHeaders bool) *nodeState {
+	n := &nodeState{partitions: map[ident.TopicPartition]*partitionState{}, keepsHeaders: keepsHeaders}
 	o := inspector.Options{FS: fsys, Dir: filepath.Join(dir, datadir.WALDir), Kind: wal.KindWAL}
 	// Inspect tests the lock, which this process holds, so it runs on an overlay.
 	if info, err := datadir.Inspect(vfs.NewOverlay(fsys), dir); err == nil {
@@ -130,6 +132,10 @@ func (n *nodeState) addFrame(f *wal.Frame) {
 		}
 		if h, err := batch.Parse(f.Payload); err == nil && h.Count > 0 && !h.IsControl() {
 			p.inFrames = p.inFrames.with(f.First, f.Last)
+			if n.keepsHeaders {
+				h.BaseOffset = f.First
+				p.headers = append(p.headers, h)
+			}
 		}
 	case wal.Truncated, wal.Started:
 		p.end = f.First
@@ -147,6 +153,7 @@ func (p *partitionState) applyDeletion(kind wal.Type, offset int64) {
 	case wal.Truncated, wal.Started:
 		p.staleFrom = min(p.staleFrom, offset)
 		p.inFrames = p.inFrames.without(offset, math.MaxInt64)
+		p.headers = slices.DeleteFunc(p.headers, func(h batch.Header) bool { return h.BaseOffset >= offset })
 		if kind == wal.Started {
 			p.start = offset
 		}

@@ -68,6 +68,14 @@ func (s offsetSet) minus(other offsetSet) offsetSet {
 	return s
 }
 
+// within returns a new set with the offsets of s from first to last.
+func (s offsetSet) within(first, last int64) (part offsetSet) {
+	for i := s.search(first); i < len(s) && s[i].First <= last; i++ {
+		part = part.with(max(first, s[i].First), min(last, s[i].Last))
+	}
+	return part
+}
+
 // contains reports whether the set has all offsets from first to last.
 func (s offsetSet) contains(first, last int64) bool {
 	i := s.search(last)

@@ -10,7 +10,11 @@ import (
 type Reader struct{ view *view }
 
 // NewReader returns a Reader for the current state of a file system.
-func NewReader(fsys vfs.FS) Reader { return Reader{newView(fsys)} }
+func NewReader(fsys vfs.FS) Reader {
+	v := newView(fsys)
+	v.keepsHeaders = true
+	return Reader{v}
+}
 
 // FindLogs is like the function of that name, for several paths. It skips those that are files.
 func (r Reader) FindLogs(paths ...string) (all []*Log, err error) {

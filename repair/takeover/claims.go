@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -56,6 +57,7 @@ func (r *Release) claimLogs(taken map[string]volume.TakenLog) error {
 	}
 	changes := indexChanges(r.compared)
 	isSameCluster := r.isSameCluster()
+	repaired := readRepairedLoss(r.fsys, r.volume.Data)
 	for _, l := range logs {
 		claim := l.Claim(r.Dir)
 		if taken == nil || volume.IsInternal(l.Topic) {
@@ -79,10 +81,22 @@ func (r *Release) claimLogs(taken map[string]volume.TakenLog) error {
 			if hasPartition || !isSameCluster {
 				r.missing += claim.Last - claim.First + 1
 			}
+		} else if difference, err := reader.Compare(r.Dir, l, claim); err != nil {
+			r.doubt = cmp.Or(r.doubt, err)
+		} else {
+			r.addMissing(claim.Log, difference.ListLost(repaired[claim.Log]))
 		}
 		r.claims = append(r.claims, claim)
 	}
 	return nil
+}
+
+// addMissing states that the node has lost records within a log that it still has.
+func (r *Release) addMissing(log string, lost []logstate.OffsetRange) {
+	for _, offsets := range lost {
+		r.Uncopied = append(r.Uncopied, safeguard.Claim{Log: log, First: offsets.First, Last: offsets.Last})
+		r.missing += offsets.Last - offsets.First + 1
+	}
 }
 
 // isSameCluster reports whether the node still has the cluster ID of Kafka, if Kafka's files have one.
@@ -104,22 +118,29 @@ func (u *Undo) claimLogs(r *volume.Record) error {
 	changes := indexChanges(u.compared)
 	for _, l := range logs {
 		claim := l.Claim(data)
-		name := filepath.Base(l.Path)
+		name := nameInKafka(l.Topic, l.Partition)
 		switch {
 		case volume.IsInternal(l.Topic):
 			// The plan states that the state of groups and transactions goes back.
-		case l.DataDir != data || !u.isListed[name]:
+		case l.DataDir != data || !u.isListed[filepath.Base(l.Path)]:
 			u.Uncopied = append(u.Uncopied, claim)
 		case taken[name].TopicID != kafkadir.FormatID(l.TopicID):
 			continue // Written has the whole log
 		default:
-			shared := u.findShared(r, taken[name], changes[name].Removed)
+			shared := u.findShared(r, l.Topic, taken[name], changes[name].Removed)
 			claim.First = max(claim.First, shared.From)
 			claim.Last = min(claim.Last, shared.To-1)
+			claim.Copy = filepath.Join("..", name)
+			// If a repair has truncated the log, the node has written other records at Kafka's offsets.
+			if difference, err := reader.Compare(data, l, claim); err != nil {
+				u.doubt = cmp.Or(u.doubt, err)
+			} else if first, found := difference.FirstAbsent(); found {
+				u.addWritten(Written{l.Topic, l.Partition, first, claim.Last + 1})
+				claim.Last = first - 1
+			}
 			if claim.Last < claim.First {
 				continue
 			}
-			claim.Copy = filepath.Join("..", name)
 			if !reader.HasCopy(data, l, claim) {
 				claim.Copy = ""
 				u.Uncopied = append(u.Uncopied, claim)
@@ -128,18 +149,22 @@ func (u *Undo) claimLogs(r *volume.Record) error {
 		}
 		u.claims = append(u.claims, claim)
 	}
+	slices.SortFunc(u.Written, func(a, b Written) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.From, b.From))
+	})
 	return nil
 }
 
 // findShared returns the offsets of a log that Kafka's files should still have. It accounts for the batches that the
-// takeover has appended, which are the markers of transactions and the placeholders for skipped damage.
-func (u *Undo) findShared(r *volume.Record, l volume.TakenLog, removed volume.Range) volume.Range {
+// takeover has appended, which are the markers of transactions and the placeholders for skipped damage. topic is the
+// name that the node has for the topic now.
+func (u *Undo) findShared(r *volume.Record, topic string, l volume.TakenLog, removed volume.Range) volume.Range {
 	name := logstate.DirName(l.Topic, l.Partition)
 	source, isRecorded := r.Sources[name]
 	if !isRecorded {
 		source, _ = volume.ReadSource(u.fsys, filepath.Join(u.Dir, name)) // the comparison has reported the error
 	}
-	u.addLoss(l.Topic, l.Partition, volume.Range{From: source.End, To: l.End})
+	u.addLoss(topic, l.Partition, volume.Range{From: source.End, To: l.End})
 	shared := volume.Range{To: min(source.End, l.End)}
 	if removed.Len() > 0 && removed.To >= shared.To {
 		shared.To = removed.From

@@ -112,6 +112,8 @@ func describeChanged(fsys vfs.FS, v *volume.Volume, compared volume.Comparison) 
 	u := &Undo{Dir: v.Path, fsys: fsys, volume: v, compared: compared}
 	if err := u.listWritten(); err != nil {
 		u.Unknown = err.Error()
+	} else if r, err := v.ReadRecord(); err == nil {
+		_ = u.claimLogs(r) // it completes the count; the undo itself reports the error
 	}
 	c.Next = append(c.Next, acceptLoss("takeover undo", v, u.countLoss()).
 		Because("to continue with Kafka's files, and delete the data of the stopped node"))

@@ -45,13 +45,34 @@ func verifyKeptSide(fsys vfs.FS, dir string, format walinspect.Format, isStated 
 	}
 	_, err = target.Verify(walinspect.Default, func(f *finding.Finding) error {
 		// Indexes and the like are rebuilt from the segments.
-		isSegment := filepath.Ext(f.File) == ".log" || len(f.Lost) > 0
-		if isSegment && f.Verdict.Rank() >= finding.Corrupt.Rank() && (isStated == nil || !isStated(f)) {
+		hasRecords := filepath.Ext(f.File) == ".log" || filepath.Dir(f.File) == datadir.TopicsDir || len(f.Lost) > 0
+		if hasRecords && f.Verdict.Rank() >= finding.Corrupt.Rank() && (isStated == nil || !isStated(f)) {
 			return fmt.Errorf("%s is damaged: %s", filepath.Join(dir, f.File), f.Headline())
 		}
 		return nil
 	})
 	return err
+}
+
+// readRepairedLoss returns the records that the repairs of a data directory have discarded, by the name of the log. An
+// operator may have deleted the plans, so the result only adds to what the logs show.
+func readRepairedLoss(fsys vfs.FS, data string) map[string][]finding.Loss {
+	byLog := map[string][]finding.Loss{}
+	at := repair.Location{FS: fsys, Dir: data}
+	repairs, _ := at.List()
+	for _, r := range repairs {
+		plan, err := at.LoadApplied(r.ID)
+		if err != nil || r.State != datadir.RepairApplied {
+			continue
+		}
+		for _, l := range plan.Loss {
+			if l.What == finding.Records && !l.IsUnidentified() {
+				name := nameInKafka(l.Topic, l.Partition)
+				byLog[name] = append(byLog[name], l)
+			}
+		}
+	}
+	return byLog
 }
 
 // rejectUnknownLoss returns the error for a deletion whose loss cannot be counted.

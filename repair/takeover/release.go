@@ -33,11 +33,12 @@ type Release struct {
 	Bytes int64    `json:"bytes"`
 	// Kept lists the partition directories that stay, because the takeover has not copied their records.
 	Kept []string `json:"kept"`
-	// Uncopied lists the logs that the node no longer has, for example because their topics were deleted.
+	// Uncopied lists the records that the node no longer has, for example because their topics were deleted.
 	Uncopied []safeguard.Claim `json:"uncopied,omitempty"`
 
 	account
 	missing  int64 // the offsets in Uncopied that the node should have
+	doubt    error // why Uncopied may be incomplete
 	fsys     vfs.FS
 	volume   *volume.Volume
 	compared volume.Comparison
@@ -98,7 +99,7 @@ func (r *Release) checkNodeFiles(accepted *int64) error {
 		return describeChanged(r.fsys, r.volume, r.compared).Err()
 	}
 	if !isAccepted(accepted, finding.LossUnknown) && r.volume.HasKafkaRecords() {
-		doubt := cmp.Or(r.compared.Unknown, verifyKeptSide(r.fsys, r.volume.Data, walinspect.Chronik, nil))
+		doubt := cmp.Or(r.compared.Unknown, r.doubt, verifyKeptSide(r.fsys, r.volume.Data, walinspect.Chronik, nil))
 		if doubt != nil {
 			return rejectUnknownLoss("takeover release", r.volume, doubt.Error())
 		}

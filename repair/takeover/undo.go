@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair/replay"
 	"chronik.dev/chronik/repair/safeguard"
@@ -43,6 +44,7 @@ type Undo struct {
 	account
 	isListed map[string]bool // the partitions that Written covers
 	doubt    error           // why Kafka's files may lack records, apart from the comparison
+	taken    map[string]volume.TakenLog
 	fsys     vfs.FS
 	volume   *volume.Volume
 	compared volume.Comparison
@@ -73,6 +75,7 @@ func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
 			"and 'chronik cluster remove-node', and then move that directory out of %s", v.Data, v.Path)
 	}
 	u.SinceMS = r.TimeMS
+	u.taken = indexLogs(r)
 	u.compared = v.Compare()
 	if err := u.listWritten(); errors.Is(err, vfs.ErrLocked) {
 		return nil, err
@@ -109,7 +112,9 @@ func (u *Undo) checkKafkaFiles(accepted *int64) error {
 // isStated reports whether a finding in Kafka's files is only about records that the comparison has found missing.
 func (u *Undo) isStated(f *finding.Finding) bool {
 	name, _, _ := strings.Cut(filepath.ToSlash(f.File), "/")
-	if kafkadir.StateOf(name) != kafkadir.Current {
+	topic, _, isPartition := kafkadir.ParseDirName(name)
+	_, wasTaken := u.taken[name]
+	if kafkadir.StateOf(name) != kafkadir.Current || (isPartition && !wasTaken && !volume.IsInternal(topic)) {
 		return true // the node has no records from such a directory
 	}
 	return slices.ContainsFunc(u.compared.Changes, func(c volume.Change) bool {
@@ -141,8 +146,8 @@ func (u *Undo) listWritten() error {
 	changes := indexChanges(u.compared)
 	u.isListed = map[string]bool{}
 	for _, p := range preview.Partitions {
-		name := logstate.DirName(p.Topic, p.Partition)
-		u.isListed[name] = true
+		u.isListed[logstate.DirName(p.Topic, p.Partition)] = true
+		name := nameInKafka(p.Topic, p.Partition)
 		if l, wasTaken := taken[name]; wasTaken && l.TopicID == readTopicID(u.fsys, data, p.Topic, p.Partition) {
 			lost := changes[name].Removed
 			u.addWritten(Written{p.Topic, p.Partition, max(p.From, lost.From), min(p.To, l.End, lost.To)})
@@ -159,6 +164,12 @@ func (u *Undo) addWritten(w Written) {
 		u.addLoss(w.Topic, w.Partition, volume.Range{From: w.From, To: w.To})
 		u.Records += w.To - w.From
 	}
+}
+
+// nameInKafka returns the name of Kafka's directory for a partition of the node, whose topic may be in the trash.
+func nameInKafka(topic string, partition int32) string {
+	topic, _, _ = strings.Cut(topic, ident.HiddenInfix)
+	return logstate.DirName(topic, partition)
 }
 
 // indexLogs returns the logs of a record by the names of their directories.

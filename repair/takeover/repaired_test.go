@@ -1,0 +1,56 @@
+package takeover
+
+import (
+	"errors"
+	"testing"
+
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/repair"
+)
+
+const nodeJobs = dir + "/chronik.data/topics/jobs-0"
+
+func repairNode(t *testing.T, disk vfs.FS, verb func(*repair.Draft) error) {
+	t.Helper()
+	const data = dir + "/chronik.data"
+	plan, err := repair.New(repair.Options{FS: disk, Dir: data, Verb: "repair plan"}, verb)
+	must(t, err)
+	_, err = repair.Apply(repair.ApplyOptions{FS: disk, Dir: data, AcceptLoss: &plan.LossTotal}, plan)
+	must(t, err)
+}
+
+func TestReleaseAfterRepair(t *testing.T) {
+	t.Run("a placeholder without its plan", func(t *testing.T) {
+		disk := loadTakenOver(t, false, unchanged)
+		content, err := disk.Bytes(nodeJobs + firstSegment)
+		must(t, err)
+		content[80] ^= 0xff
+		must(t, vfs.WriteFile(disk, nodeJobs+firstSegment, content))
+		repairNode(t, disk, repair.PlanRepair)
+		must(t, vfs.RemoveAll(disk, dir+"/chronik.data/repairs"))
+		expectRefusal(t, release(disk, nil), "jobs-0 [0, 6)")
+		must(t, release(disk, new(int64(6))))
+	})
+	t.Run("a lost directory", func(t *testing.T) {
+		disk := loadTakenOver(t, false, unchanged)
+		must(t, vfs.RemoveAll(disk, nodeJobs))
+		expectRefusal(t, release(disk, nil), "--accept-loss unknown")
+		repairNode(t, disk, repair.PlanRepair)
+		expectRefusal(t, release(disk, nil), "jobs-0 [0, 6)")
+	})
+	t.Run("a removed record", func(t *testing.T) {
+		disk := loadTakenOver(t, false, unchanged)
+		repairNode(t, disk, func(d *repair.Draft) error { return repair.RemoveRecords(d, "jobs", 0, 2, 2) })
+		expectRefusal(t, release(disk, nil), "jobs-0 [2, 3)")
+		must(t, release(disk, new(int64(1))))
+	})
+}
+
+func TestUndoIgnoresBackupWithNameOfPartition(t *testing.T) {
+	disk := loadTakenOver(t, false, func(disk *vfstest.Mem) {
+		const backup = dir + "/backup-2026"
+		must(t, errors.Join(disk.Mkdir(backup), vfs.WriteFile(disk, backup+"/meta.properties", nil)))
+	})
+	must(t, undo(disk))
+}
