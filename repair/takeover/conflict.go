@@ -162,7 +162,7 @@ func limitLines(lines []string) []string {
 func formatTime(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 
 // DescribeLostData returns the conflict of a volume for which HasLostData is true.
-func DescribeLostData(v *volume.Volume) *Conflict {
+func DescribeLostData(fsys vfs.FS, v *volume.Volume) *Conflict {
 	data := filepath.Join(v.Path, kafkadir.TakenOverDir)
 	c := &Conflict{
 		Code: "takeover-data-lost",
@@ -174,7 +174,13 @@ func DescribeLostData(v *volume.Volume) *Conflict {
 				"chronik.peers if it is a member of a cluster", data),
 		},
 	}
-	if v.IsReleased() {
+	if IsUnmounted(fsys, v) {
+		target, _ := readLink(fsys, data)
+		c.Evidence = []string{fmt.Sprintf("%s is a symbolic link to %s, which is missing", data, target)}
+		c.Next = []advice.Step{
+			advice.Manual("mount the volume that has %s; if it is lost, remove the link and try again", target),
+		}
+	} else if v.IsReleased() {
 		c.Next = append(c.Next, advice.Program("mkdir").Switch("-p").Arg(data).
 			Because("Kafka's files were released; to start without any records"))
 	} else {

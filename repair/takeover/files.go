@@ -1,6 +1,8 @@
 package takeover
 
 import (
+	"io/fs"
+	"os"
 	"path/filepath"
 
 	"chronik.dev/chronik/broker/storage/kafkadir"
@@ -44,6 +46,33 @@ func removeIndexes(fsys vfs.FS, dir string) error {
 	return nil
 }
 
+// removeEntry deletes a file or a directory. Of a symbolic link it deletes only the link, because the target may have
+// other files, and a copy of the volume that 'cp -a' has made shares it.
+func removeEntry(fsys vfs.FS, path string) error {
+	if _, isLink := readLink(fsys, path); isLink {
+		return fsys.Remove(path)
+	}
+	return vfs.RemoveAll(fsys, path)
+}
+
+// readLink returns the target of a symbolic link, which may be missing.
+func readLink(fsys vfs.FS, path string) (target string, isLink bool) {
+	if info, err := vfs.Lstat(fsys, path); err != nil || info.Mode()&fs.ModeSymlink == 0 {
+		return "", false
+	}
+	target, _ = os.Readlink(path) // the target is only printed
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(filepath.Dir(path), target)
+	}
+	return target, true
+}
+
+// IsUnmounted reports whether the node's data directory is a symbolic link whose target is missing.
+func IsUnmounted(fsys vfs.FS, v *volume.Volume) bool {
+	_, isLink := readLink(fsys, filepath.Join(v.Path, kafkadir.TakenOverDir))
+	return isLink && !v.HasNode()
+}
+
 // removeRemains deletes the record of a takeover and the scratch directory. The record goes first, because a record
 // without either directory means that the node's data was lost.
 func removeRemains(fsys vfs.FS, dir string) error {
@@ -51,7 +80,7 @@ func removeRemains(fsys vfs.FS, dir string) error {
 		if !kafkadir.HasEntry(fsys, dir, name) {
 			continue
 		}
-		if err := vfs.RemoveAll(fsys, filepath.Join(dir, name)); err != nil {
+		if err := removeEntry(fsys, filepath.Join(dir, name)); err != nil {
 			return err
 		}
 		if err := fsys.SyncDir(dir); err != nil {

@@ -35,6 +35,8 @@ type Release struct {
 	Kept []string `json:"kept"`
 	// Uncopied lists the records that the node no longer has, for example because their topics were deleted.
 	Uncopied []safeguard.Claim `json:"uncopied,omitempty"`
+	// LinkTargets lists what stays because only the symbolic link to it is deleted.
+	LinkTargets []string `json:"link_targets,omitempty"`
 
 	account
 	missing  int64 // the offsets in Uncopied that the node should have
@@ -52,9 +54,9 @@ func PlanRelease(fsys vfs.FS, path string, accepted *int64) (*Release, error) {
 	case err != nil:
 		return nil, err
 	case v.HasLostData() && v.HasNode():
-		return nil, DescribeLostData(v).Err()
+		return nil, DescribeLostData(fsys, v).Err()
 	case v.HasLostData():
-		return nil, &exit.Error{Code: exit.NotFound, Err: DescribeLostData(v).Err()}
+		return nil, &exit.Error{Code: exit.NotFound, Err: DescribeLostData(fsys, v).Err()}
 	case v.Kind != volume.TakenOver:
 		return nil, notTakenOver(path)
 	}
@@ -144,7 +146,10 @@ func (r *Release) listFiles(taken map[string]volume.TakenLog) error {
 		} else if isPartition || slices.Contains(kafkaFiles, e.Name()) {
 			r.Names = append(r.Names, e.Name())
 			size := e.Size()
-			if e.IsDir() {
+			if target, isLink := readLink(r.fsys, filepath.Join(r.Dir, e.Name())); isLink {
+				r.LinkTargets = append(r.LinkTargets, target)
+				size = 0
+			} else if e.IsDir() {
 				size, _ = vfs.TreeSize(r.fsys, filepath.Join(r.Dir, e.Name())) // the deletion reports the error
 			}
 			r.Bytes += size
@@ -207,7 +212,7 @@ func (r *Release) Apply() error {
 		}
 	}
 	for _, path := range r.paths() {
-		if err := vfs.RemoveAll(r.fsys, path); err != nil {
+		if err := removeEntry(r.fsys, path); err != nil {
 			return err
 		}
 	}

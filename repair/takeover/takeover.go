@@ -54,7 +54,7 @@ func run(o Options) (*kafkaimport.Report, error) {
 	v := volume.Classify(o.FS, o.Dir)
 	switch {
 	case v.HasLostData() || v.IsReleased():
-		return nil, DescribeLostData(v).Err()
+		return nil, DescribeLostData(o.FS, v).Err()
 	case !v.CanBeTakenOver():
 		return nil, exit.Refusedf("%s is not a log directory that belongs only to Apache Kafka", o.Dir)
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -40,6 +41,8 @@ type Undo struct {
 	Unknown string `json:"unknown,omitempty"`
 	// Uncopied lists further logs that are deleted, such as those in quarantine/.
 	Uncopied []safeguard.Claim `json:"uncopied,omitempty"`
+	// LinkTargets lists what stays because only the symbolic link to it is deleted.
+	LinkTargets []string `json:"link_targets,omitempty"`
 
 	account
 	isListed map[string]bool // the partitions that Written covers
@@ -64,6 +67,8 @@ func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
 	case v.IsReleased():
 		return nil, exit.Refusedf("the files of Apache Kafka in %s have been released, so there is no way back; to "+
 			"copy the records to Kafka, use 'chronik wal replay DIR --to HOST:PORT'", v.Path)
+	case IsUnmounted(fsys, v):
+		return nil, DescribeLostData(fsys, v).Err()
 	case v.Kind != volume.TakenOver:
 		u.lock, err = fsys.Lock(v.Path) // a takeover may be in progress
 		return u, err
@@ -73,6 +78,9 @@ func PlanUndo(fsys vfs.FS, path string, accepted *int64) (*Undo, error) {
 	case isMember(fsys, v):
 		return nil, exit.Refusedf("%s has become a member of a cluster; remove the node with 'chronik cluster drain' "+
 			"and 'chronik cluster remove-node', and then move that directory out of %s", v.Data, v.Path)
+	}
+	if target, isLink := readLink(fsys, v.Data); isLink {
+		u.LinkTargets = []string{target}
 	}
 	u.SinceMS = r.TimeMS
 	u.taken = indexLogs(r)
@@ -209,11 +217,16 @@ func (u *Undo) Apply() error {
 		return err
 	}
 	defer locks.Close()
-	if err := vfs.RemoveAll(u.fsys, filepath.Join(u.Dir, volume.ScratchDir)); err != nil {
+	if err := removeEntry(u.fsys, filepath.Join(u.Dir, volume.ScratchDir)); err != nil {
 		return err
 	}
 	// No node may start on a directory that is partly deleted.
-	if err := renameOnFullDisk(u.fsys, u.Dir, kafkadir.TakenOverDir, volume.ScratchDir); err != nil {
+	err = renameOnFullDisk(u.fsys, u.Dir, kafkadir.TakenOverDir, volume.ScratchDir)
+	if errors.Is(err, syscall.EBUSY) {
+		return fmt.Errorf("%w\nnext: %s is a mount point; unmount it, remove the empty directory, and run the command "+
+			"again", err, u.volume.Data)
+	}
+	if err != nil {
 		return err
 	}
 	return removeRemains(u.fsys, u.Dir)

@@ -51,11 +51,32 @@ type Volume struct {
 // contains it. Classify only lists directories; Compare also reads Kafka's files.
 func Classify(fsys vfs.FS, path string) *Volume {
 	path = filepath.Clean(path)
-	if parent := filepath.Dir(path); filepath.Base(path) == kafkadir.TakenOverDir &&
-		(hasRecord(fsys, parent) || kafkadir.IsLogDir(fsys, parent)) {
-		path = parent
+	if isDataOfTakeover(fsys, path) {
+		path = filepath.Dir(path)
+	} else if resolved := resolvePath(fsys, path); isDataOfTakeover(fsys, resolved) {
+		path = filepath.Dir(resolved)
 	}
 	return classify(fsys, path, kafkadir.MaxVolumeDepth)
+}
+
+func isDataOfTakeover(fsys vfs.FS, path string) bool {
+	parent := filepath.Dir(path)
+	return filepath.Base(path) == kafkadir.TakenOverDir && (hasRecord(fsys, parent) || kafkadir.IsLogDir(fsys, parent))
+}
+
+// resolvePath returns a path that ends in the directory's own name, which a dot or a symbolic link hides.
+func resolvePath(fsys vfs.FS, path string) string {
+	if fsys != vfs.OS {
+		return path
+	}
+	resolved, err := filepath.Abs(path)
+	if err == nil && !isDataOfTakeover(fsys, resolved) {
+		resolved, err = filepath.EvalSymlinks(resolved)
+	}
+	if err != nil {
+		return path
+	}
+	return resolved
 }
 
 func classify(fsys vfs.FS, path string, depth int) *Volume {

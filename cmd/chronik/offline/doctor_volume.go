@@ -23,7 +23,7 @@ func (d *liveDiagnosis) addVolume(fsys vfs.FS, path string) {
 		d.addConflict(conflict)
 	case v.Kind == volume.Kafka && v.HasLostData():
 		// Kafka itself starts on such a directory.
-		lost := takeover.DescribeLostData(v)
+		lost := takeover.DescribeLostData(fsys, v)
 		d.Notes = append(d.Notes, lost.Diagnosis+" For chronik, "+strings.Join(advice.Strings(lost.Next), "; "))
 	case v.Kind == volume.TakenOver && !v.IsReleased():
 		d.Notes = append(d.Notes, fmt.Sprintf("a node has taken over %s, so Apache Kafka does not start on it; %s gives "+
@@ -64,11 +64,11 @@ func findLostData(fsys vfs.FS, paths []string) *liveDiagnosis {
 		return nil
 	}
 	v := volume.Classify(fsys, paths[0])
-	if v.CanBeTakenOver() || !takeover.NeedsData(fsys, v) {
+	if (v.CanBeTakenOver() && !takeover.IsUnmounted(fsys, v)) || !takeover.NeedsData(fsys, v) {
 		return nil
 	}
 	d := &liveDiagnosis{Diagnosis: walinspect.Diagnosis{Target: v.Path, Kind: walinspect.DataDir, Starts: new(false)}}
-	d.addConflict(takeover.DescribeLostData(v))
+	d.addConflict(takeover.DescribeLostData(fsys, v))
 	return d
 }
 

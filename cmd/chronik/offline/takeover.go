@@ -153,6 +153,7 @@ func undoText(u *takeover.Undo, w io.Writer) error {
 	for _, claim := range u.Uncopied {
 		printLine(w, "also deleted: %s", claim)
 	}
+	writeLinkTargets(w, u.LinkTargets)
 	if u.Unknown != "" {
 		printLine(w, "the loss cannot be counted: %s", u.Unknown)
 	}
@@ -193,9 +194,16 @@ func (o *takeoverOptions) release(a *output.App, args []string, accepted *int64)
 		if uncopied := r.DescribeUncopied(); uncopied != "" {
 			printLine(w, "among them: %s", uncopied)
 		}
+		writeLinkTargets(w, r.LinkTargets)
 		for _, name := range r.Kept {
 			printLine(w, "kept: %s, which the takeover has not copied", filepath.Join(r.Dir, name))
 		}
 		return nil
 	})
+}
+
+func writeLinkTargets(w io.Writer, targets []string) {
+	for _, target := range targets {
+		printLine(w, "kept: %s; only the symbolic link to it is deleted", target)
+	}
 }

@@ -87,7 +87,7 @@ func checkVolume(n *embed.Node, v *volume.Volume, log *slog.Logger) error {
 		return nil
 	}
 	if n.Restore == nil && len(n.Config.Peers()) == 0 {
-		return takeover.DescribeLostData(v).Err()
+		return takeover.DescribeLostData(fsys, v).Err()
 	}
 	data := filepath.Join(v.Path, kafkadir.TakenOverDir)
 	log.Warn("the data of the takeover is lost, so the node starts empty and ignores Kafka's files", "directory", data)
