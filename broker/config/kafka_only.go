@@ -113,8 +113,24 @@ var unsafeToIgnore = []struct {
 		"controller.quorum.bootstrap.servers", namesSingleNode,
 		"lists several nodes, but this node would form a separate cluster; " + formClusterAdvice,
 	},
-	{"zookeeper.connect", namesSingleNode, "there are several brokers, but this node would form a " +
-		"separate cluster; " + formClusterAdvice + ", or remove the key to run a single node"},
+	// A takeover asks ZooKeeper whether there are other brokers. Any other new node must call CheckEnsemble.
+	{
+		"zookeeper.connect", func(c *Config, v string) bool { return namesSingleNode(c, v) || c.TakesOverKafka() },
+		ensembleMessage,
+	},
+}
+
+const ensembleMessage = "there may be several brokers, but this node would form a separate cluster; " +
+	formClusterAdvice + ", or remove the key to run a single node"
+
+// CheckEnsemble returns an error if zookeeper.connect names several servers and chronik.peers is not set. Such settings
+// may be those of one of several brokers.
+func (c *Config) CheckEnsemble() error {
+	s := c.ignored["zookeeper.connect"]
+	if namesSingleNode(c, s.text) {
+		return nil
+	}
+	return &Error{Key: "zookeeper.connect", Value: s.text, Where: s.where, Message: ensembleMessage}
 }
 
 func isEmptyValue(_ *Config, value string) bool { return value == "" }

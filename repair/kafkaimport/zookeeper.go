@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/walinspect/kraft"
 	"chronik.dev/chronik/walinspect/zookeeper"
@@ -37,6 +38,12 @@ func (im *importer) askZooKeeper(topics map[string]*sourceTopic) error {
 	}
 	if errors.Is(err, ErrSeveralBrokers) {
 		return err
+	}
+	// An ensemble often serves several brokers, so only its assignments can show that this one is alone.
+	if err != nil && im.Settings.CheckEnsemble() != nil {
+		return exit.Refusedf("it is unknown whether there are other brokers, because ZooKeeper at %s cannot be used: "+
+			"%v\nnext: start the ZooKeeper of this broker, and then the node; if this is the only broker, you can "+
+			"instead leave one server in zookeeper.connect", address, err)
 	}
 	if err != nil {
 		im.note("not all settings could be read from ZooKeeper at %s: %v; to try again before clients write, stop the "+

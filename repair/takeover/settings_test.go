@@ -57,6 +57,9 @@ func TestSettingsInZooKeeper(t *testing.T) {
 		{"unreadable defaults", "config/brokers/1", "{", compacted, true},
 		{"a rejected retention", settings, `{"config":{"retention.ms":"long"}}`, "map[]", true},
 		{"another broker", topic, `{"partitions":{"0":[1],"1":[2]}}`, "one of several brokers", false},
+		{"an ensemble", "unused", "", compacted, false},
+		{"an empty ensemble", "cluster/id", "", "unknown whether there are other brokers", false},
+		{"an ensemble with another broker", topic, `{"partitions":{"0":[1,2]}}`, "one of several brokers", false},
 		{"a lost partition", topic, `{"partitions":{"0":[1],"1":[1]}}`, "lost: _schemas-1", false},
 	} {
 		disk := loadBroker(t)
@@ -74,7 +77,12 @@ func TestSettingsInZooKeeper(t *testing.T) {
 			nodes["config/topics/"+name] = `{"config":{"cleanup.policy":"compact"}}`
 		}
 		nodes[c.node] = c.content
-		got, err := takeOverWith(t, disk, "zookeeper.connect="+fakezookeeper.Serve(t, nodes))
+		address := fakezookeeper.Serve(t, nodes)
+		if strings.Contains(c.name, "ensemble") {
+			server, _, _ := strings.Cut(address, "/")
+			address = server + "," + address
+		}
+		got, err := takeOverWith(t, disk, "zookeeper.connect="+address)
 		if err != nil {
 			if !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: %v", c.name, err)

@@ -45,6 +45,9 @@ func prepareDataDir(ctx context.Context, n *embed.Node) error {
 		}
 	}
 	v := volume.Classify(fsys, dir)
+	if err := cfg.CheckEnsemble(); err != nil && !v.CanBeTakenOver() && !v.HasTakeoverFiles() {
+		return usage.Error(err)
+	}
 	switch {
 	case v.Kind == volume.Folder:
 		return exit.Refusedf("%s is not empty and is not a chronik data directory, but %s below it has the data of a "+
