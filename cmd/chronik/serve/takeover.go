@@ -49,6 +49,9 @@ func prepareDataDir(ctx context.Context, n *embed.Node) error {
 		return usage.Error(err)
 	}
 	switch {
+	case v.Kind == volume.Empty:
+		warnIfNested(fsys, v.Path, log)
+		return nil
 	case v.Kind == volume.Folder:
 		return exit.Refusedf("%s is not empty and is not a chronik data directory, but %s below it has the data of a "+
 			"broker; name that in log.dirs, or choose an empty directory", dir, v.Members[0].Path)
@@ -70,6 +73,15 @@ func prepareDataDir(ctx context.Context, n *embed.Node) error {
 	}
 	logTakeover(log, cfg, dir, report)
 	return usage.LocateDataDir(fsys, cfg)
+}
+
+// warnIfNested warns if a new data directory is inside that of a broker, as after a change of a volume's mount path.
+func warnIfNested(fsys vfs.FS, dir string, log *slog.Logger) {
+	parent := filepath.Join(dir, "..")
+	if volume.IsDataDir(fsys, parent) || kafkadir.IsLogDir(fsys, parent) || kafkadir.IsTakenOver(fsys, parent) {
+		log.Warn("the data directory is new, but the directory above it has the data of a broker", "directory", dir,
+			"next", "to serve that data, stop the node, and set log.dirs to "+parent)
+	}
 }
 
 // checkVolume keeps a node from starting where it would hide records, or the loss of its own.
