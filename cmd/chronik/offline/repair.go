@@ -5,16 +5,21 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/output"
 	"chronik.dev/chronik/cmd/chronik/usage"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/raftdump"
 	"chronik.dev/chronik/repair"
 )
 
@@ -98,7 +103,11 @@ Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refuse
 	}
 	return c.bindWithRaft(a, forKafkaToo(cmd), func(d *repair.Draft) error {
 		if *setAside {
-			return repair.SetAside(d)
+			if err := repair.SetAside(d); err != nil {
+				return err
+			}
+			c.next = adviseEmptyStart(a.Host.FS, d.Dir, kafka.Config)
+			return nil
 		}
 		d.KeepMirrored = *keepMirrored
 		d.Kafka = kafka.report
@@ -106,6 +115,18 @@ Exit codes: 0 planned, applied or nothing to do, 5 the node is running, 7 refuse
 		d.KeepUnproven = *keepUnproven
 		return repair.PlanRepair(d)
 	})
+}
+
+// adviseEmptyStart returns the step that follows --set-aside. It must run before the plan is applied, while the
+// directory still shows whether the node is a member of a cluster. settingsFile may be empty.
+func adviseEmptyStart(fsys vfs.FS, dir, settingsFile string) advice.Step {
+	// The overlay hides the lock, which this process may hold.
+	raft := &raftdump.Dir{FS: vfs.NewOverlay(fsys), Path: filepath.Join(dir, datadir.RaftDir), Root: dir}
+	if settingsFile != "" {
+		raft.Settings, _ = config.ReadNodeFiles(fsys, settingsFile) // without them, the step names no file
+	}
+	return raft.Membership().ServeCommand().
+		Because("start the empty node; to join a cluster, it needs a running member in chronik.peers")
 }
 
 func newRepairApply(a *output.App) *cobra.Command {
@@ -137,12 +158,20 @@ changed since the plan was created, 9 out of disk space.`,
 				}
 				return printRepairPreview(a, cmd, preview, outlineOf(plan))
 			}
+			if slices.Contains(plan.Args, "--set-aside=true") {
+				c.next = adviseEmptyStart(a.Host.FS, options.Dir, "")
+			}
 			out, err := repair.Apply(options, plan)
 			bar.Clear()
 			if err != nil {
 				return err
 			}
-			return output.PrintDocument(a, "repair-outcome", *out, outcomeText(c.location()))
+			return output.PrintDocument(a, "repair-outcome", *out, func(o repair.Outcome, w io.Writer) error {
+				if err := outcomeText(c.location())(o, w); err != nil || c.next.IsZero() || o.AlreadyDone {
+					return err
+				}
+				return printLine(w, "next: %s", c.next)
+			})
 		},
 	}
 	c.addRepairsFlag(forKafkaToo(cmd))
