@@ -317,6 +317,10 @@ func cmdStart(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	if simulation != nil {
 		enterScript(ts)
+		simulatedScriptOf(ts).nodeWorkDir = ""
+		if !filepath.IsAbs(args[0]) {
+			simulatedScriptOf(ts).nodeWorkDir = ts.MkAbs(".")
+		}
 		settings := clitest.Settings
 		if slices.Contains(args, "--config") { // --set would override the numbers of partitions in the file
 			settings = []string{clitest.SmallWAL}

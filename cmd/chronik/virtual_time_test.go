@@ -193,6 +193,8 @@ func (n simulatedNode) Kill() error {
 
 // simulatedScript is the state of a script in virtual time.
 type simulatedScript struct {
+	nodeWorkDir string // what the data directory of the last node is relative to, or ""
+
 	variables  []string // the names of the environment variables that the script may set for chronik
 	input      string   // for the next command
 	background *world.Process
@@ -236,6 +238,10 @@ func simulatedScriptOf(ts *testscript.TestScript) *simulatedScript {
 
 // enterScript gives this process the directory and the environment of a script, where its commands and nodes see them.
 func enterScript(ts *testscript.TestScript) {
+	// A simulated node shares the working directory. It would stop at the next file that it cannot find.
+	if dir := simulatedScriptOf(ts).nodeWorkDir; nodeOf(ts).process != nil && dir != "" && dir != ts.MkAbs(".") {
+		ts.Fatalf("a script that uses cd while its node runs must start that node with an absolute path")
+	}
 	ts.Check(os.Chdir(ts.MkAbs(".")))
 	for _, name := range simulatedScriptOf(ts).variables {
 		if value := ts.Getenv(name); value != "" {
