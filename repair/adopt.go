@@ -174,6 +174,11 @@ func (a *adoption) adoptShort() error {
 func (a *adoption) adoptRemainder(h *recovery.History) error {
 	old := h.State
 	found, err := rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic))
+	// A partition without files restarts as if a frame had opened it. The WAL of an import has no frame yet, so the
+	// checkpoint would name an LSN that does not exist.
+	if errors.Is(err, fs.ErrNotExist) && a.WAL.Last == 0 {
+		found, err = a.createEmptyLog(old)
+	}
 	h.Adopted = &recovery.Adoption{ExpectedEnd: old.End}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -194,6 +199,21 @@ func (a *adoption) adoptRemainder(h *recovery.History) error {
 	h.State.ParkedLSN, h.State.ParkedFile, h.State.OfflineReason = old.ParkedLSN, old.ParkedFile, old.OfflineReason
 	h.Adopted.Proven, h.Adopted.Reason = found.Proof == rebuild.EndIntact, describePossibleLoss(found, old.End)
 	return nil
+}
+
+// createEmptyLog gives a partition that has lost all of its segments an empty one, and returns its state.
+func (a *adoption) createEmptyLog(old logstate.State) (*rebuild.ScanResult, error) {
+	dir := filepath.Join(a.topics, logstate.DirName(old.Topic, old.Partition))
+	if err := vfs.MkdirAll(a.o.FS, dir); err != nil {
+		return nil, err
+	}
+	if err := logdir.WriteMetadata(a.o.FS, dir, old.ID); err != nil {
+		return nil, err
+	}
+	if err := vfs.WriteFile(a.o.FS, filepath.Join(dir, segment.Log.Name(old.LogStart)), nil); err != nil {
+		return nil, err
+	}
+	return rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic))
 }
 
 func (a *adoption) fillGaps(scan *rebuild.ScanResult) error {
