@@ -116,7 +116,8 @@ Startup fails, with an error that says what to change, for these settings:
 - a controller-only node (''process.roles=controller'');
 - a multi-node cluster without ''chronik.peers''. It shows in several controllers or ZooKeeper servers, or in a
   replication factor or ''min.insync.replicas'' above 1 together with ZooKeeper or ''process.roles=broker''. Any other
-  file with one of these two starts a single-node cluster, with a warning;
+  file with one of these two starts a single-node cluster, with a warning. A
+  [takeover](migrate.md#a-broker-with-zookeeper) accepts several ZooKeeper servers;
 - encryption between brokers without ''chronik.peer.tls.cert'';
 - features that are unsafe to ignore: Kerberos, topic and config policies, security plug-ins, config providers,
   ''delete.topic.enable=false'' and tiered storage.
