@@ -211,6 +211,14 @@ func TestForeignDirectoryWithRecords(t *testing.T) {
 	wantIs(t, err, ErrRefused, "--accept-loss")
 }
 
+func TestKafkaLogsInDirectoryNamedTopics(t *testing.T) {
+	disk := kafkaDisk(t)
+	must(t, disk.Mkdir(root+"/backup"))
+	must(t, disk.Rename("/second", root+"/backup/topics"))
+	_, err := Apply(ApplyOptions{FS: disk, Dir: root}, newPlan(t, disk, moveAsideFix("backup")))
+	must(t, err)
+}
+
 func TestSetAsideStatesTheOnlyReplica(t *testing.T) {
 	disk := killedNodeDisk(t)
 	_, err := Apply(ApplyOptions{FS: disk, Dir: root}, newPlan(t, disk, SetAside))

@@ -31,6 +31,7 @@ import (
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/repair/safeguard"
 	"chronik.dev/chronik/walinspect/kafkadoctor"
 )
 
@@ -119,7 +120,8 @@ type Draft struct {
 	isMoved map[string]bool // by the path of a directory
 
 	plan *Plan
-	base vfs.FS // the unmodified file system under FS
+	base vfs.FS           // the unmodified file system under FS
+	logs safeguard.Reader // of base
 }
 
 // IsKafka reports whether the directory is a log directory of Apache Kafka.
@@ -186,6 +188,7 @@ func buildPlan(o Options, verb func(*Draft) error) (*Plan, error) {
 	now := o.now().UTC().Truncate(time.Millisecond)
 	d := &Draft{FS: vfs.NewOverlay(o.FS), base: o.FS, Dir: filepath.Clean(o.Dir), Now: now, repairs: o.Repairs}
 	d.isMoved = map[string]bool{}
+	d.logs = safeguard.NewReader(o.FS)
 	d.plan = &Plan{
 		Created: now, Tool: o.Tool, Verb: o.Verb, Args: append([]string{}, o.Args...), Directory: absolutePath(o.Dir),
 	}

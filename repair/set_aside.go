@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -58,7 +59,7 @@ func SetAside(d *Draft) error {
 // replica of it.
 func (d *Draft) claimNodeLogs() error {
 	logs, err := safeguard.FindLogs(d.base, d.Path(datadir.TopicsDir))
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	// The draft has moved the identity, without which the metadata cannot be read.

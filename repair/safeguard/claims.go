@@ -8,7 +8,6 @@ import (
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
-	"chronik.dev/chronik/internal/vfs"
 )
 
 // Claim names a whole log that a plan takes out of service, and says where its records stay in service. A claim with
@@ -138,11 +137,6 @@ func absolute(path string) string {
 		return abs
 	}
 	return path
-}
-
-// HasCopy reports whether Check would accept the log in dir as a copy of l.
-func HasCopy(fsys vfs.FS, l *Log, dir string) bool {
-	return newView(fsys).checkCopy(l, Claim{First: l.First, Last: l.Last}, dir) == nil
 }
 
 // checkCopy returns an error unless the log in dir has the claimed offsets of l, or has deleted them.

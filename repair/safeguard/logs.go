@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/broker/storage/volume"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -70,6 +71,7 @@ func FindLogs(fsys vfs.FS, path string) ([]*Log, error) {
 type view struct {
 	fs          vfs.FS
 	isDataDir   map[string]bool
+	isTopics    map[string]bool
 	nodes       map[string]*nodeState
 	memberships map[string]*raftdump.Membership
 	logStarts   map[string]map[string]int64 // by log directory of Apache Kafka and partition
@@ -79,7 +81,7 @@ type view struct {
 
 func newView(fsys vfs.FS) *view {
 	return &view{
-		fs: fsys, isDataDir: map[string]bool{}, nodes: map[string]*nodeState{},
+		fs: fsys, isDataDir: map[string]bool{}, isTopics: map[string]bool{}, nodes: map[string]*nodeState{},
 		memberships: map[string]*raftdump.Membership{}, logStarts: map[string]map[string]int64{},
 	}
 }
@@ -108,12 +110,20 @@ func (v *view) membership(dir string) *raftdump.Membership {
 	})
 }
 
+// isTopicsDir reports whether a directory has the partitions of a node. Its name does not suffice, because an operator
+// may give the same name to a log directory of Apache Kafka, or to a backup.
+func (v *view) isTopicsDir(dir string) bool {
+	parent := filepath.Dir(dir)
+	return filepath.Base(dir) == datadir.TopicsDir &&
+		cached(v.isTopics, dir, func() bool { return v.hasNode(parent) || volume.IsDataDir(v.fs, parent) })
+}
+
 // identify returns the log in a directory, without its offsets.
 func (v *view) identify(dir string) *Log {
 	l := &Log{Path: dir}
 	l.Topic, l.Partition, _ = kafkadir.ParseDirName(filepath.Base(dir))
 	l.TopicID, _ = logdir.ReadTopicID(v.fs, dir) // the name identifies a log without one
-	if parent := filepath.Dir(dir); filepath.Base(parent) == datadir.TopicsDir {
+	if parent := filepath.Dir(dir); v.isTopicsDir(parent) {
 		l.DataDir = filepath.Dir(parent)
 	}
 	return l
@@ -247,7 +257,7 @@ func (v *view) findLogs(path string, enter func(dir string) error) ([]*Log, erro
 }
 
 func (v *view) listLogs(dir string, enter func(dir string) error) (logs []*Log, err error) {
-	if filepath.Base(dir) == datadir.TopicsDir {
+	if v.isTopicsDir(dir) {
 		return v.listNodeLogs(filepath.Dir(dir))
 	}
 	entries, err := v.fs.ReadDir(dir)
