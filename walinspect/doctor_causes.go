@@ -349,8 +349,8 @@ var causes = []cause{
 	{
 		code:    "founding",
 		matches: hasCode(finding.BootstrapIncomplete),
-		diagnosis: "The first startup of the node was interrupted. Nothing was ever acknowledged, and the next " +
-			"startup bootstraps the node again.",
+		diagnosis: "The first startup of the node was interrupted, or its files were set aside in quarantine/. It " +
+			"starts as an empty node.",
 		next: (*Target).serveCommand,
 	},
 	{

@@ -41,8 +41,8 @@ func (v *verifier) verifyIdentity() {
 			v.report(finding.Finding{
 				Code: finding.BootstrapIncomplete, Verdict: finding.Notice, File: t.rel(base), Record: "identity",
 				Next: t.serveCommand(), Remedy: finding.Restart,
-				Evidence: "a crash interrupted the first startup; nothing was ever acknowledged, and the next " +
-					"startup bootstraps the node again",
+				Evidence: "a crash interrupted the first startup, or the files were set aside; the node starts as " +
+					"an empty one",
 			})
 			return
 		}
