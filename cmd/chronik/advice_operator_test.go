@@ -359,11 +359,19 @@ var lossStatements = []*regexp.Regexp{
 	regexp.MustCompile(`topic orders: (?:an unknown number of|all) records()()`),
 }
 
+// possibleLoss matches a line of a plan that sets files aside, and cannot tell whether other nodes have their records.
+var possibleLoss = regexp.MustCompile(`.*\(at most; the files stay in quarantine/\)`)
+
 func cmdAccount(ts *testscript.TestScript, _ bool, args []string) {
 	o := operator{ts}
+	text := ts.Getenv("ANNOUNCED")
+	if args[0] == "false" {
+		// A possible loss discards nothing, and excuses no missing record.
+		text = possibleLoss.ReplaceAllString(text, "")
+	}
 	var announced [][2]int
 	for _, statement := range lossStatements {
-		for _, m := range statement.FindAllStringSubmatch(ts.Getenv("ANNOUNCED"), -1) {
+		for _, m := range statement.FindAllStringSubmatch(text, -1) {
 			first, _ := strconv.Atoi(m[1])
 			last, err := strconv.Atoi(m[2])
 			if err != nil {

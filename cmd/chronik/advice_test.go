@@ -210,8 +210,14 @@ func TestAdvice(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	for _, c := range volumeCases {
+		if err := os.WriteFile(filepath.Join(dir, c.doctor+"-"+c.name+".txt"), []byte(c.script()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
 	p := scriptParams(dir)
 	maps.Copy(p.Cmds, obeyCmds())
+	p.Cmds["obey-choice"] = cmdObeyChoice
 	p.Cmds["obey-remaining"] = cmdObeyRemaining
 	p.Cmds["obey-salvage"] = cmdObeySalvage
 	p.Cmds["obey-unreadable"] = cmdObeyUnreadable
@@ -272,6 +278,9 @@ func TestAdviceCoversDiagnoses(t *testing.T) {
 	}
 	for code := range kafkaFaults {
 		obeyed[code] = true
+	}
+	for _, c := range volumeCases {
+		obeyed[c.doctor] = true
 	}
 	obeyed["diverged"] = true // in the case diverged-metadata, cluster status leads to this diagnosis
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
