@@ -140,9 +140,11 @@ func (s standing) hasWrongVolume(f *foreignCluster) bool {
 // conflictsWith reports whether the two clusters were meant to be one. That is not so if one of them merely uses the
 // address of a node that the other has removed.
 func (s standing) conflictsWith(f *foreignCluster) bool {
-	// A caller that is not ready may be about to be rejected for its volume. But it may also be a survivor that waits
-	// for a majority, which is likely if this cluster is empty.
-	takesPlace := f.summary.Expects(s.nodeID, s.address) && (f.summary.IsReady || s.summary.IsEmpty())
+	// A caller that is not ready is a survivor that waits for a majority, unless it has the address of a node of this
+	// cluster. There it is about to be rejected for its volume, which is only suspicious if this cluster is empty.
+	isAtOwnAddress := slices.Contains(slices.Collect(maps.Values(s.summary.Nodes)), f.contact)
+	takesPlace := f.summary.Expects(s.nodeID, s.address) &&
+		(f.summary.IsReady || !isAtOwnAddress || s.summary.IsEmpty())
 	return s.listsMostly(f) || s.hasLostPlaceTo(f) || takesPlace
 }
 

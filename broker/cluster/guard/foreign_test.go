@@ -41,3 +41,15 @@ func TestForeignCluster(t *testing.T) {
 		}
 	}
 }
+
+// A caller that is not ready is a survivor, unless it has the address of one of this cluster's nodes.
+func TestWaitingCaller(t *testing.T) {
+	own := &peer.ClusterSummary{Nodes: map[int32]string{1: "a", 2: "b"}, Topics: 1, IsReady: true}
+	other := &peer.ClusterSummary{Nodes: map[int32]string{1: "a", 2: "b", 3: "c"}, Topics: 1}
+	s := standing{nodeID: 1, address: "a", peers: 2, summary: own}
+	for caller, want := range map[string]bool{"b": false, "c": true} {
+		if got := s.conflictsWith(&foreignCluster{contact: caller, summary: other}); got != want {
+			t.Errorf("the caller at %s is reported: %t", caller, got)
+		}
+	}
+}
