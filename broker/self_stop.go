@@ -57,6 +57,10 @@ func (b *Broker) reportStop(ctx context.Context, cause error) {
 	if excluded, _ := vfs.Exists(b.env.FS, b.env.Dir.Path(datadir.ExcludedFile)); excluded || !b.env.IsClustered() {
 		return
 	}
+	// An empty node has no cluster to tell, and its empty peers would take the notice for the call of a member.
+	if !b.env.Dir.Identity().Bootstrapped && !b.meta.IsRaftStarted() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, guard.ProbeTimeout)
 	defer cancel()
 	request := &peerpb.BeatRequest{
