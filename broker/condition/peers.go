@@ -47,7 +47,7 @@ func SecondCluster(a, b ClusterSide) Condition {
 	if a.Topics == 0 && b.Topics != 0 {
 		a, b = b, a
 	}
-	setAside := advice.Command("repair plan", "DIR").Switch("--set-aside")
+	setAside := advice.Command("repair plan", "DIR").Switch("--set-aside", "--apply")
 	const ifIntended = "if two clusters are intended, give them separate peer addresses and chronik.peers"
 	next := advice.Manual("both clusters may have records: choose one, and copy what you need from the other; then stop "+
 		"all nodes of the other, run %s on each, and start them with a node of the chosen one in chronik.peers; %s",

@@ -39,6 +39,12 @@ func (h *Heartbeater) DescribeWait() (what, next string) {
 	if diverged := h.guard.DivergenceConditions(); len(diverged) > 0 {
 		return what + ": " + diverged[0].Text, diverged[0].Next.String()
 	}
+	// The silent voters may be running in another cluster, and then it does not help to start them.
+	for _, c := range h.guard.PeerConditions() {
+		if c.Kind == condition.SeparateClusters {
+			return what + ": " + c.Text, c.Next.String()
+		}
+	}
 	if newer := h.guard.ListNewerNodes(); len(newer) > 0 {
 		what += " with the newer metadata of " + condition.NameNodes(newer)
 	}
