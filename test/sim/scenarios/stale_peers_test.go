@@ -97,6 +97,7 @@ func TestEmptyMajorityWaitsForRecovery(t *testing.T) {
 		in.loseFirstThree()
 		in.Start()
 		in.expectWaiting(in.Machines[:3]...)
+		in.w.Must(checkContains(in.node(1).Log(), "instead of bootstrapping or restoring"))
 		_, apply := in.plan("chronik recover --bootstrap " + in.node(1).Address(world.KafkaPort))
 		in.w.Must(in.typeIn(apply + " --no-start").Err())
 		in.loseFirstThree()
@@ -195,7 +196,7 @@ func TestSurvivorsOutlastSecondCluster(t *testing.T) {
 			}
 		}
 		const emptyYounger = "has no records: stop its nodes 1, 2 and 3"
-		expectAdvice(emptyYounger)
+		expectAdvice(emptyYounger, "--set-aside --apply")
 		// The recovery restarts the survivors, and must leave the other cluster alone.
 		_, apply := in.plan("chronik recover --lost 1,2,3 --bootstrap " + in.node(4).Address(world.KafkaPort))
 		w.Must(in.typeIn(apply).Err())
@@ -311,5 +312,41 @@ func TestRecoverNamesForeignVolume(t *testing.T) {
 		m.Stop()
 		in.restart()
 		in.w.Must(checkContains(in.Run("recover").Stdout, "The directory of node 3 belongs to cluster"))
+	})
+}
+
+// Producers create their topics in the second cluster before a survivor starts, which never becomes ready.
+func TestSecondClusterReportsWaitingSurvivor(t *testing.T) {
+	runGrown(t, []int{1, 2, 3}, func(in *incident) {
+		w := in.w
+		w.Kill(in.Machines[3:]...)
+		in.loseFirstThree()
+		for _, m := range in.Machines[:3] {
+			m.Start()
+		}
+		w.Must(awaitReady(in.Machines[:3]))
+		w.Must(in.runAt(1, "produce wide --create x").Err())
+		in.Start()
+		in.expectWaiting(in.Machines[3:]...)
+		const bothHaveRecords = "both clusters may have records"
+		if err := checkContains(in.runAt(1, "cluster status").Output(), "broken", bothHaveRecords); err != nil {
+			w.Errorf("%v", err)
+		}
+		wait := regexp.MustCompile(`waiting for a majority.*`).FindString(in.node(4).Log())
+		w.Must(checkContains(wait, "two clusters", bothHaveRecords))
+	})
+}
+
+// A node that fails before it has a cluster does not make its empty peers report an existing one.
+func TestFailedBootstrapIsNoCall(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := &incident{w: w, Cluster: w.NewCluster(3, clitest.Settings...)}
+		in.Start("--restore", "file://"+world.ArchiveDir)
+		w.Must(checkContains(in.node(1).Process().Wait().Stderr, "restore from"))
+		in.expectWaiting(in.Machines[1:]...)
+		if log := in.node(2).Log(); strings.Contains(log, "existing cluster") {
+			w.Fatalf("node 2 reports a cluster that does not exist:\n%s", log)
+		}
 	})
 }
