@@ -12,8 +12,8 @@ import (
 // fault, the topic jobs has 6 records from Apache Kafka, and orders has 3 that were written to the node.
 type volumeCase struct {
 	doctor, name string
-	// fault, follow and check are testscripts like adviceCase.fault. $DIR is the volume. follow begins with the output of
-	// `doctor`, and check runs against the node that has started afterwards.
+	// fault, follow and check are testscripts like adviceCase.fault. $DIR is the volume. follow begins with the
+	// output of `doctor`, and check runs against the node that has started afterwards.
 	fault, follow, check string
 }
 
@@ -22,7 +22,7 @@ const (
 		"--set chronik.journal.segment.bytes=1048576"
 	hasKafkaRecords = "exits 0 consume jobs --until-end -b $KAFKA --format '%o\\n'; stdout -count=6 '^\\d+$'"
 	hasAllRecords   = hasKafkaRecords + "; consume orders 3"
-	skipDamaged     = "CHRONIKD_CHRONIK_KAFKA_TAKEOVER_SKIP_DAMAGED=true"
+	skipDamaged     = "chronik.kafka.takeover.skip.damaged=true"
 
 	loseNodeData       = "mv $DIR/chronik.data own; mkdir $DIR/chronik.data"
 	loseKafkaPartition = "rm $DIR/jobs-0"
@@ -47,7 +47,7 @@ var volumeCases = []volumeCase{
 		doctor: "changed-volume", name: "kafka", fault: loseKafkaPartition, check: "produce orders 1; consume orders 1",
 		follow: "stdout 'takeover undo .* --accept-loss 9'; obey-choice 'to continue with Kafka'; " +
 			"exits 3 serve --data-dir $DIR --set chronik.kafka.takeover=true; " +
-			"stderr " + skipDamaged + "; env " + skipDamaged,
+			"stderr " + skipDamaged + "; " + startOnVolume + " --set " + skipDamaged + "; shutdown",
 	},
 	{
 		doctor: "takeover-data-lost", name: "node", fault: loseNodeData, check: hasAllRecords,
