@@ -106,7 +106,7 @@ func (a *adoption) adoptOne(k KnownPartition, h *recovery.History) error {
 	found, err := (*rebuild.ScanResult)(nil), fs.ErrNotExist
 	if a.hasDirectory(k) {
 		found, err = rebuild.ScanDir(a.o.FS, a.topics, logstate.State{Identity: k.Identity, Epoch: k.Epoch},
-			a.o.Config(k.Topic))
+			a.o.Config(k.Topic), h.Replaced)
 	}
 	h.Adopted = &recovery.Adoption{}
 	switch {
@@ -173,7 +173,7 @@ func (a *adoption) adoptShort() error {
 // adoptRemainder replaces a partition's checkpointed state with the state of its remaining files.
 func (a *adoption) adoptRemainder(h *recovery.History) error {
 	old := h.State
-	found, err := rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic))
+	found, err := rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic), h.Replaced)
 	// A partition without files restarts as if a frame had opened it. The WAL of an import has no frame yet, so the
 	// checkpoint would name an LSN that does not exist.
 	if errors.Is(err, fs.ErrNotExist) && a.WAL.Last == 0 {
@@ -213,7 +213,7 @@ func (a *adoption) createEmptyLog(old logstate.State) (*rebuild.ScanResult, erro
 	if err := vfs.WriteFile(a.o.FS, filepath.Join(dir, segment.Log.Name(old.LogStart)), nil); err != nil {
 		return nil, err
 	}
-	return rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic))
+	return rebuild.ScanDir(a.o.FS, a.topics, old, a.o.Config(old.Topic), nil)
 }
 
 func (a *adoption) fillGaps(scan *rebuild.ScanResult) error {

@@ -13,6 +13,16 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
+func encodeBatch(t *testing.T, offset int64, epoch int32) []byte {
+	b := batch.NewBuilder(batch.None)
+	b.Append(1, nil, []byte("value"), nil)
+	raw, err := b.Bytes(offset, epoch, -1, -1, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return raw
+}
+
 // TestRemainsKeepUnlistedEpochs reads a replica whose checkpoint is lost. Its file of epochs is as old as its segment.
 func TestRemainsKeepUnlistedEpochs(t *testing.T) {
 	const maxEpoch = 7
@@ -24,13 +34,7 @@ func TestRemainsKeepUnlistedEpochs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var log []byte
 			for offset, epoch := range c.stored {
-				b := batch.NewBuilder(batch.None)
-				b.Append(1, nil, []byte("value"), nil)
-				raw, err := b.Bytes(int64(offset), epoch, -1, -1, -1)
-				if err != nil {
-					t.Fatal(err)
-				}
-				log = append(log, raw...)
+				log = append(log, encodeBatch(t, int64(offset), epoch)...)
 			}
 			disk := vfstest.NewMem(1)
 			listed := logdir.EncodeEpochs([]logstate.EpochEntry{{Epoch: 2}})

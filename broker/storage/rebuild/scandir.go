@@ -42,11 +42,13 @@ const (
 // leader-epoch-checkpoint, the oldest producer snapshot and chronik.sums, and changes nothing. The log ends at the
 // first corruption after the bytes that chronik.sums covers. Earlier corruption stays in place, and the affected
 // offsets are listed in Gaps. known has the partition's identity and leader epoch, and whatever else an
-// outdated checkpoint says.
+// outdated checkpoint says. replaced has the compactions in the WAL, in their order.
 //
 // Only a repair may bring the result online, because the files cannot prove that the log start and log end are the
 // latest ones. ScanDir returns I/O errors, and fs.ErrNotExist if the directory has no segment.
-func ScanDir(fsys vfs.FS, topics string, known logstate.State, cfg logstate.Config) (*ScanResult, error) {
+func ScanDir(
+	fsys vfs.FS, topics string, known logstate.State, cfg logstate.Config, replaced []logstate.Replacement,
+) (*ScanResult, error) {
 	name := logstate.DirName(known.Topic, known.Partition)
 	f := &dirScanner{
 		fs: fsys, dir: filepath.Join(topics, name), result: &ScanResult{
@@ -69,6 +71,7 @@ func ScanDir(fsys vfs.FS, topics string, known logstate.State, cfg logstate.Conf
 	if err := f.readSums(); err != nil {
 		return nil, err
 	}
+	f.applyReplacements(replaced)
 	// The oldest snapshot has the state of producers whose batches retention has already deleted.
 	if at, err := logdir.ReadSnapshot(fsys, f.dir, bases[0]); err == nil {
 		f.producers = at
@@ -228,6 +231,27 @@ func (ds *dirScanner) readSums() error {
 		ds.result.Proof = EndIntact
 	}
 	return nil
+}
+
+// applyReplacements corrects coveredBytes for the compactions that have reached the files. chronik.sums learns of them
+// only at the next checkpoint, so their results would look like short files and lost segments.
+func (ds *dirScanner) applyReplacements(replaced []logstate.Replacement) {
+	isSuperseded := map[int64]bool{} // by a later compaction that has reached the files
+	for _, r := range slices.Backward(replaced) {
+		if !isSuperseded[r.Base] {
+			// The scan reports a file that cannot be read.
+			sum, err := logdir.FileCRC(ds.fs, filepath.Join(ds.dir, logdir.LogName(r.Base)))
+			if err != nil || sum != r.NewCRC {
+				continue
+			}
+			ds.coveredBytes[r.Base] = r.NewSize
+			isSuperseded[r.Base] = true
+		}
+		for _, base := range r.Merged {
+			delete(ds.coveredBytes, base)
+			isSuperseded[base] = true
+		}
+	}
 }
 
 // scan reads the segments, and lists them in the state with the bytes that belong to the log.

@@ -84,7 +84,7 @@ func (s *Survey) planCompletion(o *Options, id logstate.Identity) *completion {
 		History: h, opts: o, firstLost: wal.MaxLSN,
 		files: logstate.State{Identity: id, Dir: logstate.DirName(id.Topic, id.Partition), Epoch: -1},
 	}
-	switch scan, err := rebuild.ScanDir(s.fs, s.topicsDir(), c.files, o.Config(id.Topic)); {
+	switch scan, err := rebuild.ScanDir(s.fs, s.topicsDir(), c.files, o.Config(id.Topic), h.Replaced); {
 	case errors.Is(err, fs.ErrNotExist) && h.Opened > 0:
 		// The WAL has the partition from its creation on.
 	case err != nil || len(scan.Gaps) > 0:

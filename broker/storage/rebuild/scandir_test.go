@@ -1,0 +1,42 @@
+package rebuild
+
+import (
+	"errors"
+	"testing"
+
+	"chronik.dev/chronik/broker/storage/logdir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/internal/vfs/vfstest"
+)
+
+// TestScanDirAfterCompaction merges segment 75 into segment 0. A power loss has kept its index and the old checksums.
+func TestScanDirAfterCompaction(t *testing.T) {
+	disk := vfstest.NewMem(1)
+	err := disk.Mkdir("/t-0")
+	sums := logdir.NewSums(disk, "/t-0")
+	for base, offset := range map[int64]int64{0: 70, 75: 75, 76: 76} {
+		raw := encodeBatch(t, offset, 0)
+		err = errors.Join(err, vfs.WriteFile(disk, "/t-0/"+segment.Log.Name(base), raw),
+			vfs.WriteFile(disk, "/t-0/"+segment.Index.Name(base), nil))
+		sums.Add(segment.Log, base, 0, raw)
+	}
+	merged := "/t-0/" + segment.Log.Name(0)
+	err = errors.Join(err, sums.Flush(), disk.Rename("/t-0/"+segment.Log.Name(75), merged))
+	crc, crcErr := logdir.FileCRC(disk, merged)
+	if err := errors.Join(err, crcErr); err != nil {
+		t.Fatal(err)
+	}
+	known := logstate.State{Identity: logstate.Identity{Topic: "t"}}
+	for newCRC, wantLoss := range map[uint32]bool{crc: false, crc + 1: true} {
+		r := logstate.Replacement{NewSize: int64(len(encodeBatch(t, 75, 0))), NewCRC: newCRC, Merged: []int64{75}}
+		scan, err := ScanDir(disk, "/", known, logstate.Config{Compact: true}, []logstate.Replacement{r})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if hasLoss := len(scan.Gaps) > 0; hasLoss != wantLoss {
+			t.Errorf("if the file has CRC %x and the WAL %x, the gaps are %v", crc, newCRC, scan.Gaps)
+		}
+	}
+}
