@@ -225,6 +225,19 @@ func TestSetAsideStatesTheOnlyReplica(t *testing.T) {
 	wantIs(t, err, ErrRefused, "--accept-loss 20")
 }
 
+// TestSetAsideBesideQuarantinedWAL has a quarantine/ that looks like a data directory, because a member has replaced
+// its WAL.
+func TestSetAsideBesideQuarantinedWAL(t *testing.T) {
+	disk := killedNodeDisk(t)
+	if err := vfs.MkdirAll(disk, root+"/quarantine/wal"); err != nil {
+		t.Fatal(err)
+	}
+	p := newPlan(t, disk, SetAside)
+	if _, err := Apply(ApplyOptions{FS: disk, Dir: root, AcceptLoss: &p.LossTotal}, p); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // container is a disk of which only the volumes last.
 type container struct {
 	vfs.FS

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/kafkadir"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -46,7 +47,8 @@ func (c *checker) lock(dir string) (err error) {
 // lockAbove locks the data directories between that of the plan and a path. It returns the outermost one, or "".
 func (c *checker) lockAbove(path string) (dataDir string, err error) {
 	for dir := filepath.Dir(path); dir != c.Dir && isWithin(c.Dir, dir); dir = filepath.Dir(dir) {
-		if c.before.hasNode(dir) {
+		// The quarantine/ of the node may have a wal/ or a raft/ that the node has replaced.
+		if c.before.hasNode(dir) && dir != filepath.Join(c.Dir, datadir.QuarantineDir) {
 			dataDir = dir
 			err = errors.Join(err, c.lock(dir))
 		}
