@@ -27,13 +27,18 @@ func (o offsetRange) contains(other offsetRange) bool {
 		other.First <= other.Last && other.Last <= o.Last
 }
 
+type statedLoss struct {
+	offsetRange
+	Acknowledged string // yes, no or unknown
+}
+
 // readNewLosses returns the losses of the plans that have been applied to a node since the last call.
-func (s *simulation) readNewLosses(m *world.Machine) (losses []offsetRange) {
+func (s *simulation) readNewLosses(m *world.Machine) (losses []statedLoss) {
 	for _, name := range m.Disk().Files() {
 		if path.Base(name) != "plan.json" || s.isPlanRead[name] {
 			continue
 		}
-		var document struct{ Plan struct{ Loss []offsetRange } }
+		var document struct{ Plan struct{ Loss []statedLoss } }
 		text, err := m.Disk().Bytes(name)
 		s.Must(errors.Join(err, json.Unmarshal(text, &document)))
 		s.isPlanRead[name] = true
@@ -45,7 +50,12 @@ func (s *simulation) readNewLosses(m *world.Machine) (losses []offsetRange) {
 // acceptLossOfRepair allows what the repair of a single node has stated, which must lie within the damage.
 func (s *simulation) acceptLossOfRepair(m *world.Machine, damage offsetRange) {
 	for _, loss := range s.readNewLosses(m) {
-		if !damage.contains(loss) {
+		isDamaged := damage.contains(loss.offsetRange)
+		// The plan also truncates the end of the WAL after a crash. That excuses no acknowledged record.
+		if !isDamaged && loss.Acknowledged != "yes" && loss.First <= loss.Last {
+			continue
+		}
+		if !isDamaged {
 			s.failf("the repair loses %+v, but the damage is %+v", loss, damage)
 		}
 		s.locked(func() {
