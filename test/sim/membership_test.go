@@ -78,6 +78,7 @@ func (s *simulation) grow(arguments) {
 	s.settle()
 	s.require("require two replicas", c.Run("config set cluster min.insync.replicas=2").Err())
 	s.reassignAll(c, "--replicas 3")
+	s.settle()
 	// The applications get the new bootstrap addresses, because the first node may be removed later.
 	s.stopClients(nil)
 	s.startClients()
@@ -88,6 +89,7 @@ func (s *simulation) grow(arguments) {
 func (s *simulation) rebalance(arguments) {
 	s.settle()
 	s.reassignAll(s.lastSite(), "")
+	s.settle()
 }
 
 func (s *simulation) reassignAll(c *site, flags string) {
@@ -101,7 +103,6 @@ func (s *simulation) reassignAll(c *site, flags string) {
 	if slices.Contains(strings.Fields(r.Output()), plan) {
 		s.require("reassign", c.Run("partition reassign apply "+plan).Err())
 	}
-	s.settle()
 }
 
 // drainNode drains at most one node, so that two replicas remain.
@@ -129,6 +130,7 @@ func (s *simulation) endDrain(arguments) {
 	s.settle()
 	s.stopNode(m)
 	c.RemoveMachine(m)
+	c.removed = append(c.removed, int32(m.NodeID))
 	s.forgetTrash() // a drain does not move it
 	s.require("remove the drained node", world.Retry(time.Minute, func() error {
 		return c.Run(fmt.Sprintf("cluster remove-node %d --yes", m.NodeID)).Err()

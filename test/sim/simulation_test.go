@@ -46,6 +46,7 @@ type site struct {
 	mayExit       map[*world.Process]bool // a step has ended the process, or its disk has been faulty
 	damaged       *world.Machine          // the only one that may have lost data
 	drained       *world.Machine
+	removed       []int32 // node IDs
 	wasFull       bool
 	hasWrongClock bool
 	// mayTakeOverArchive means that the cluster may have lost the metadata which names its newest manifest.
