@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/repair/clusterplan"
 	"chronik.dev/chronik/test/sim/world"
@@ -224,16 +222,6 @@ func (d *disaster) repeatMetadataChanges() {
 		u.mayRead.note(undecided, !u.mayRead.value)
 	}
 	run("config set cluster chronik.memory.bytes=0 min.insync.replicas=%d", min(2, len(c.Machines)))
-	// Older metadata may have replicas on a node that was removed since. `cluster status` advises a reassignment.
-	hasRemovedReplica := false
-	listed.EachPartition(func(p kadm.PartitionDetail) {
-		for _, id := range c.removed {
-			hasRemovedReplica = hasRemovedReplica || slices.Contains(p.Replicas, id)
-		}
-	})
-	if hasRemovedReplica {
-		d.reassignAll(c, "")
-	}
 	run("cluster resume-deletion --apply")
 }
 

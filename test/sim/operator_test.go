@@ -170,6 +170,12 @@ func (s *simulation) makeHealthy(c *site) {
 		}
 		s.checkExits()
 		s.follow(r, 0)
+		// A topic from the trash, or older metadata, may have replicas on a node that was removed.
+		if slices.ContainsFunc(c.removed, func(id int32) bool {
+			return strings.Contains(r.Stdout, fmt.Sprintf("node %d is down", id))
+		}) {
+			s.reassignAll(c, "")
+		}
 		if c != s.sites[0] {
 			s.followLinkAdvice()
 		}
