@@ -73,6 +73,16 @@ func (a *Agent) findClusterID() string {
 	return a.clusterID
 }
 
+// foreignNodeError means that a node of another cluster has responded.
+type foreignNodeError struct {
+	clusterID string
+	node      int32
+}
+
+func (e *foreignNodeError) Error() string {
+	return fmt.Sprintf("a node of cluster %s runs at its address", e.clusterID)
+}
+
 // surveyor is the state of Agent.survey.
 type surveyor struct {
 	agent     *Agent
@@ -107,7 +117,7 @@ func (s *surveyor) ask(ctx context.Context, address string, call callFunc) {
 		// No plan may count or change the nodes of another cluster.
 		if err == nil && r.Status != nil && address != "" && s.clusterID != "" {
 			if other := r.Status.ClusterID; other != "" && other != s.clusterID {
-				err = fmt.Errorf("a node of cluster %s runs at its address", other)
+				err = &foreignNodeError{other, r.Status.Row.Node}
 			}
 		}
 		s.mu.Lock()
@@ -161,6 +171,9 @@ func (s *surveyor) result() *survey {
 		}
 		if id, isKnown := s.ids[address]; isKnown {
 			row.Node = id
+		}
+		if foreign, ok := errors.AsType[*foreignNodeError](s.failures[address]); ok {
+			out.foreign = append(out.foreign, foreign.node)
 		}
 		if errors.Is(s.failures[address], peer.ErrNoOperatorCalls) {
 			row.State = stats.StateOutdated

@@ -42,8 +42,9 @@ func (n *node) ask(ctx context.Context, r *request) (*response, error) {
 
 // survey is the result of asking all nodes for their status.
 type survey struct {
-	nodes  []*node         // those that have responded, by ID
-	absent []stats.NodeRow // the others
+	nodes   []*node         // those that have responded, by ID
+	absent  []stats.NodeRow // the others
+	foreign []int32         // the nodes of other clusters that run at the addresses of absent ones
 }
 
 func (s *survey) rows() []stats.NodeRow {

@@ -243,6 +243,11 @@ func (p *planner) askForNodes(notExamined []int32, obstacle string) {
 	if len(missing) > 0 {
 		names = condition.NameNodes(missing)
 		next = "start " + names + "; " + waitHint
+		taken := where(missing, func(id int32) bool { return slices.Contains(p.survey.foreign, id) })
+		if len(taken) > 0 {
+			next = "another cluster runs in place of " + condition.NameNodes(taken) + "; if this cluster's volumes " +
+				"still exist, stop the other cluster, and start " + names + " on them"
+		}
 		p.Options = append(p.Options, Option{
 			Choice{Lost: slices.Concat(p.choice.Lost, missing), Keep: p.choice.Keep},
 			"only if the data of " + names + " is permanently lost",

@@ -197,6 +197,7 @@ func TestSurvivorsOutlastSecondCluster(t *testing.T) {
 		}
 		const emptyYounger = "has no records: stop its nodes 1, 2 and 3"
 		expectAdvice(emptyYounger, "--set-aside --apply")
+		w.Must(checkContains(in.runAt(4, "recover").Output(), "another cluster runs in place of nodes 1, 2 and 3"))
 		// The recovery restarts the survivors, and must leave the other cluster alone.
 		_, apply := in.plan("chronik recover --lost 1,2,3 --bootstrap " + in.node(4).Address(world.KafkaPort))
 		w.Must(in.typeIn(apply).Err())
