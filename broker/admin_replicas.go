@@ -79,6 +79,25 @@ func reassignmentError(r Reassignment, cause error) error {
 // that this replica lacks are lost. For a partition that has a leader, it lets blocked replicas proceed; see
 // BlockedReplicas.
 func (a *Admin) ElectLeaders(ctx context.Context, list []ident.PartitionName, unclean bool) []error {
+	return a.elect(ctx, list, unclean, node.FindPartition)
+}
+
+// ElectForRecovery runs unclean elections. Unlike a client, a recovery also names the partitions of hidden topics.
+func (a *Admin) ElectForRecovery(ctx context.Context, list []ident.PartitionName) []error {
+	return a.elect(ctx, list, true, findStoredPartition)
+}
+
+func findStoredPartition(image *metadata.Image, tp ident.PartitionName) (*metadata.Topic, *metadata.Partition, error) {
+	if t := image.HiddenTopics[tp.Topic]; t != nil && tp.Partition >= 0 && int(tp.Partition) < len(t.Partitions) {
+		return t, &t.Partitions[tp.Partition], nil
+	}
+	return node.FindPartition(image, tp)
+}
+
+func (a *Admin) elect(
+	ctx context.Context, list []ident.PartitionName, unclean bool,
+	find func(*metadata.Image, ident.PartitionName) (*metadata.Topic, *metadata.Partition, error),
+) []error {
 	if err := a.meta.AwaitCurrentMetadata(ctx); err != nil {
 		return slices.Repeat([]error{err}, len(list))
 	}
@@ -86,7 +105,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, list []ident.PartitionName, un
 	command := &metapb.ElectLeaders{MinIsr: a.meta.DefaultMinISR()}
 	var positions []int // in list, of the partitions in command
 	for i, tp := range list {
-		t, p, err := node.FindPartition(image, tp)
+		t, p, err := find(image, tp)
 		if err != nil {
 			errs[i] = err
 			continue

@@ -54,6 +54,7 @@ func (b *Broker) describeService(image *metadata.Image) *stats.Service {
 			b.addPartitionService(s, image, t, int32(index))
 		}
 	}
+	b.addTrashService(s, image)
 	for _, r := range b.BlockedReplicas() {
 		switch r.Obstacle {
 		case replica.Failing:
@@ -72,6 +73,28 @@ func (b *Broker) describeService(image *metadata.Image) *stats.Service {
 		}
 	}
 	return s
+}
+
+// addTrashService adds the partitions in the trash that wait for an election. No client misses them, but they can be
+// undeleted, and their replicas stay offline until a recovery has stated their loss.
+func (b *Broker) addTrashService(s *stats.Service, image *metadata.Image) {
+	if b.replication.Manager() == nil {
+		return
+	}
+	for _, t := range image.HiddenTopics {
+		for index, p := range t.Partitions {
+			if t.InTrash() && p.Leader < 0 {
+				b.addPartitionService(s, image, t, int32(index))
+			}
+		}
+	}
+	for _, r := range b.replication.Manager().Blocked() {
+		t := image.TopicsByID[r.ID.TopicID]
+		if t != nil && t.InTrash() && r.Obstacle != replica.Failing && r.Obstacle != replica.MissingMarker {
+			name := ident.PartitionName{Topic: t.Name, Partition: r.ID.Partition}
+			s.Stalled = append(s.Stalled, stats.StalledPartition{PartitionName: name, WaitsFor: r.Absent})
+		}
+	}
 }
 
 // addPartitionService adds a partition that has no leader, or that this node leads and does not serve.

@@ -110,7 +110,7 @@ func (c *Control) Describe() stats.Process {
 // ElectUnclean makes unclean elections. Its caller sees their results in the state of the node.
 func (c *Control) ElectUnclean(ctx context.Context, partitions []ident.PartitionName) {
 	if b := c.openBroker(); b != nil {
-		b.ElectLeaders(ctx, partitions, true)
+		b.ElectForRecovery(ctx, partitions)
 	}
 }
 

@@ -307,7 +307,7 @@ func (d *Diagnosis) findIncomplete() {
 		byID[*n.NodeID] = n
 	}
 	mayBeElsewhere := len(d.NotExamined) > d.countEmpty()
-	for _, t := range d.quorum.Image().Topics {
+	for _, t := range d.quorum.Image().TopicsByID { // including the trash
 		for number, p := range t.Partitions {
 			name := logstate.DirName(t.Name, int32(number))
 			if !slices.ContainsFunc(p.ISR, func(id int32) bool {

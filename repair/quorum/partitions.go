@@ -102,10 +102,11 @@ func (d *decision) hasAllRecords(replicas map[int32]*Replica) bool {
 func (d *decision) decidePartitions(before *metadata.Image) {
 	byPartition := d.replicasByPartition()
 	inSync := 0
-	for _, name := range slices.Sorted(maps.Keys(before.Topics)) {
-		t := before.Topics[name]
+	// The topics in the trash count too, because they can be undeleted.
+	byName := func(a, b *metadata.Topic) int { return cmp.Compare(a.Name, b.Name) }
+	for _, t := range slices.SortedFunc(maps.Values(before.TopicsByID), byName) {
 		for number := range t.Partitions {
-			f := PartitionOutcome{Topic: name, TopicID: ident.Hex(t.ID), Partition: int32(number), Leader: -1}
+			f := PartitionOutcome{Topic: t.Name, TopicID: ident.Hex(t.ID), Partition: int32(number), Leader: -1}
 			replicas := byPartition[partitionKey{f.TopicID, f.Partition}]
 			d.chooseLeader(&f, &t.Partitions[number], replicas)
 			switch {
@@ -167,7 +168,7 @@ func (d *decision) chooseLeader(outcome *PartitionOutcome, p *metadata.Partition
 		outcome.Note = cmp.Or(outcome.Note, fmt.Sprintf("the replica on node %d is damaged: %s", leader, c.Problem))
 	}
 	// Removing the lost members may already have made this node the leader. An election is needed only if it has not.
-	now := d.state.Image().Topics[outcome.Topic].Partitions[outcome.Partition]
+	now := d.state.Image().TopicsByID[parseID(outcome.TopicID)].Partitions[outcome.Partition]
 	if now.Leader != leader {
 		id := parseID(outcome.TopicID)
 		d.elections = append(d.elections, &metapb.Election{

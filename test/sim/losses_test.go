@@ -72,9 +72,12 @@ const anyPartition = -1
 
 // isStated reports whether a plan has stated a loss in a partition.
 func (d *disaster) isStated(topic string, partition int32) bool {
+	isDeleted := d.topics[topic] != nil && !d.topics[topic].exists.value
 	return slices.ContainsFunc(d.stated, func(l clusterplan.Loss) bool {
 		return slices.ContainsFunc(l.Topics, func(t clusterplan.TopicLoss) bool {
-			return t.Topic == topic && (partition == anyPartition || slices.Contains(t.Partitions, partition))
+			name, isInTrash := metadata.SplitHiddenName(t.Topic)
+			return name == topic && isInTrash == isDeleted &&
+				(partition == anyPartition || slices.Contains(t.Partitions, partition))
 		})
 	})
 }
