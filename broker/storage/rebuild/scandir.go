@@ -72,6 +72,9 @@ func ScanDir(
 		return nil, err
 	}
 	f.applyReplacements(replaced)
+	if cfg.Compact {
+		f.applyEvidentMerges(l.Segments)
+	}
 	// The oldest snapshot has the state of producers whose batches retention has already deleted.
 	if at, err := logdir.ReadSnapshot(fsys, f.dir, bases[0]); err == nil {
 		f.producers = at
@@ -250,6 +253,28 @@ func (ds *dirScanner) applyReplacements(replaced []logstate.Replacement) {
 		for _, base := range r.Merged {
 			delete(ds.coveredBytes, base)
 			isSuperseded[base] = true
+		}
+	}
+}
+
+// applyEvidentMerges is like applyReplacements for the compactions whose frames are lost. A missing segment was merged
+// into the one before if that is intact and has its offsets. No CRC covers an offset, so the time index or the next
+// segment must confirm them.
+func (ds *dirScanner) applyEvidentMerges(segments []salvage.Segment) {
+	for i, next := range segments[1:] {
+		s := segments[i]
+		if !ds.hasOrphanIndex(s.Base, next.Base) {
+			continue
+		}
+		found, err := segment.RebuildIndexes(ds.fs, ds.dir, s.Base, s.Size, 0, false)
+		if err != nil || found.NextOffset > next.Base || (found.NextOffset < next.Base && !found.SameTimeIdx) {
+			continue // the scan reports the damage
+		}
+		for base := range ds.coveredBytes {
+			if s.Base < base && base < found.NextOffset {
+				delete(ds.coveredBytes, base)
+				ds.coveredBytes[s.Base] = s.Size
+			}
 		}
 	}
 }

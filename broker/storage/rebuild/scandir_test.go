@@ -11,12 +11,13 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-// TestScanDirAfterCompaction merges segment 75 into segment 0. A power loss has kept its index and the old checksums.
-func TestScanDirAfterCompaction(t *testing.T) {
+// mergeSegments merges segment 75 into segment 0, and returns the CRC of the result. A power loss has kept the index of
+// segment 75 and the old checksums.
+func mergeSegments(t *testing.T, activeBase int64) (*vfstest.Mem, uint32) {
 	disk := vfstest.NewMem(1)
 	err := disk.Mkdir("/t-0")
 	sums := logdir.NewSums(disk, "/t-0")
-	for base, offset := range map[int64]int64{0: 70, 75: 75, 76: 76} {
+	for base, offset := range map[int64]int64{0: 70, 75: 75, activeBase: activeBase} {
 		raw := encodeBatch(t, offset, 0)
 		err = errors.Join(err, vfs.WriteFile(disk, "/t-0/"+segment.Log.Name(base), raw),
 			vfs.WriteFile(disk, "/t-0/"+segment.Index.Name(base), nil))
@@ -28,6 +29,24 @@ func TestScanDirAfterCompaction(t *testing.T) {
 	if err := errors.Join(err, crcErr); err != nil {
 		t.Fatal(err)
 	}
+	return disk, crc
+}
+
+func TestScanDirAfterCompactionWithoutWAL(t *testing.T) {
+	disk, _ := mergeSegments(t, 76)
+	known := logstate.State{Identity: logstate.Identity{Topic: "t"}}
+	scan, err := ScanDir(disk, "/", known, logstate.Config{Compact: true}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(scan.Gaps) > 0 {
+		t.Errorf("the merged segment ends where the next one begins, but the gaps are %v", scan.Gaps)
+	}
+}
+
+// In TestScanDirAfterCompaction only the WAL can confirm the offsets of the merged segment.
+func TestScanDirAfterCompaction(t *testing.T) {
+	disk, crc := mergeSegments(t, 77)
 	known := logstate.State{Identity: logstate.Identity{Topic: "t"}}
 	for newCRC, wantLoss := range map[uint32]bool{crc: false, crc + 1: true} {
 		r := logstate.Replacement{NewSize: int64(len(encodeBatch(t, 75, 0))), NewCRC: newCRC, Merged: []int64{75}}
