@@ -29,8 +29,8 @@ func TestSwitchesAreFound(t *testing.T) {
 	}
 }
 
-// generators are the switches of functions that write test data and check nothing.
-var generators = []string{"-upgrade.write-restored"}
+// generators are the switches of functions that write test data or a script, and check nothing.
+var generators = []string{"-upgrade.write-restored", "-sim.shrink"}
 
 func TestFullRunReachesEveryTest(t *testing.T) {
 	packages, err := parseTests(os.DirFS("../.."))
