@@ -96,6 +96,9 @@ func ScanDir(
 		f.result.Gaps = appendRange(nil, start, bases[0]-1)
 	}
 	l.Epochs, l.Compacted, l.MayBeUncleaned = st.Epochs, cfg.Compact, len(known.Segments) == 0
+	// The file of epochs is written only when a segment ends. The only batch of a later epoch is not damaged.
+	l.UnlistedFrom = known.End
+	l.MaxEpoch = known.Epoch
 	hasEpochList := len(st.Epochs) > 0
 	if err := f.scan(l, known, cfg); err != nil {
 		return nil, err

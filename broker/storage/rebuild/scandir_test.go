@@ -59,3 +59,21 @@ func TestScanDirAfterCompaction(t *testing.T) {
 		}
 	}
 }
+
+// The file of epochs is written only when a segment ends, so it may lack the epoch of the last batch.
+func TestScanDirKeepsBatchOfUnlistedEpoch(t *testing.T) {
+	disk := vfstest.NewMem(1)
+	log := append(encodeBatch(t, 0, 1), encodeBatch(t, 1, 2)...)
+	if err := errors.Join(disk.Mkdir("/t-0"), vfs.WriteFile(disk, "/t-0/"+segment.Log.Name(0), log),
+		vfs.WriteFile(disk, "/t-0/"+segment.EpochFileName, []byte("0\n1\n1 0\n"))); err != nil {
+		t.Fatal(err)
+	}
+	known := logstate.State{Identity: logstate.Identity{Topic: "t"}, Epoch: 2}
+	scan, err := ScanDir(disk, "/", known, logstate.Config{}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if end, epoch := scan.State.End, logstate.EpochAt(scan.State.Epochs, 1); end != 2 || epoch != 2 {
+		t.Errorf("the log ends at offset %d in epoch %d, want offset 2 and epoch 2", end, epoch)
+	}
+}
