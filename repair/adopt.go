@@ -34,6 +34,47 @@ type adoption struct {
 	o      recovery.Options
 	topics string // path of topics/
 	dryRun bool   // do not modify any file
+	// hasPeers has the partitions whose gaps the node repairs from the other replicas. An empty batch in such a gap
+	// would hide their records whenever this replica leads.
+	hasPeers map[ident.TopicPartition]bool
+	left     []*recovery.History // those of them that have a gap
+}
+
+// leavesToPeers reports whether a partition stays offline, with its files as they are.
+func (a *adoption) leavesToPeers(h *recovery.History, scan *rebuild.ScanResult) bool {
+	return a.hasPeers[h.TopicPartition] && len(scan.Gaps) > 0
+}
+
+// listAsOffline gives a partition that the checkpoint lacks a state in which the recovery does not open it.
+func (a *adoption) listAsOffline(h *recovery.History, scan *rebuild.ScanResult) error {
+	a.left = append(a.left, h)
+	h.Adopted = nil
+	h.Listed = true
+	if a.Renewed != "" {
+		// A node that replaces its own WAL writes the same state; see logstate.State.LostWAL.
+		h.State = logstate.EmptyState(scan.State.Identity, a.o.Config(scan.State.Topic))
+		h.State.LSN = a.Checkpoint.LSN
+		h.State.ParkedLSN = a.Checkpoint.LSN
+		h.State.OfflineReason = a.Renewed
+		return nil
+	}
+	// The recovery parks the frames of a partition whose segment is shorter than its state says.
+	h.State = scan.State
+	h.State.LSN = a.Checkpoint.LSN
+	for _, g := range scan.Gaps {
+		s := &h.State.Segments[0]
+		for i := range h.State.Segments {
+			if h.State.Segments[i].Base <= g.First {
+				s = &h.State.Segments[i]
+			}
+		}
+		info, err := a.o.FS.Stat(filepath.Join(a.topics, h.State.Dir, segment.Log.Name(s.Base)))
+		if err != nil {
+			return err
+		}
+		s.Size = info.Size() + 1
+	}
+	return nil
 }
 
 // quarantineOtherTopics moves away the directories that have the name of a checkpointed partition, but belong to
@@ -119,6 +160,8 @@ func (a *adoption) adoptOne(k KnownPartition, h *recovery.History) error {
 		found = &rebuild.ScanResult{Proof: rebuild.EndUnproven}
 	case err != nil:
 		return err
+	case a.leavesToPeers(h, found):
+		return a.listAsOffline(h, found)
 	default:
 		if err := a.fillGaps(found); err != nil {
 			return err
@@ -146,6 +189,9 @@ func (a *adoption) adoptAfterLostWAL(list []KnownPartition) error {
 		h.State.Epoch = k.Epoch
 		if err := a.adoptRemainder(h); err != nil {
 			return fmt.Errorf("recover %s: %w", a.o.Dir, err)
+		}
+		if h.Adopted == nil {
+			continue // it is left to the other replicas
 		}
 		// Intact files do not prove that the log is complete, because its newest records may have been only in the lost
 		// WAL.
@@ -178,6 +224,10 @@ func (a *adoption) adoptRemainder(h *recovery.History) error {
 	// checkpoint would name an LSN that does not exist.
 	if errors.Is(err, fs.ErrNotExist) && a.WAL.Last == 0 {
 		found, err = a.createEmptyLog(old)
+	}
+	if err == nil && a.leavesToPeers(h, found) {
+		a.left = append(a.left, h)
+		return nil
 	}
 	h.Adopted = &recovery.Adoption{ExpectedEnd: old.End}
 	switch {

@@ -29,6 +29,10 @@ func RecoverAcceptingLoss(o recovery.Options, list []KnownPartition, renewed str
 	}
 	s.Renewed = renewed
 	a := &adoption{Survey: s, o: o, topics: filepath.Join(o.Dir, datadir.TopicsDir)}
+	a.hasPeers = map[ident.TopicPartition]bool{}
+	for _, k := range list {
+		a.hasPeers[ident.TopicPartition{TopicID: k.ID, Partition: k.Partition}] = k.LeaveToPeers
+	}
 	if err := errors.Join(a.adoptAfterLostWAL(list), a.adoptShort(), a.adoptUnlisted(list)); err != nil {
 		return nil, err
 	}
@@ -41,6 +45,9 @@ func RecoverAcceptingLoss(o recovery.Options, list []KnownPartition, renewed str
 	parked, err := loadParkedFrames(o, s)
 	if err != nil {
 		return nil, err
+	}
+	for _, h := range a.left {
+		h.Parked = nil // a replay of its parked frames would bring it online
 	}
 	r, err := recovery.Recover(o, s)
 	if err != nil {
