@@ -113,6 +113,9 @@ func (d *Draft) repairNode() error {
 			d.AddSummary("%s in %s at byte %d: %s: %s", f.Verdict, baseName(f.File), f.Offset, f.Record, f.Evidence)
 		}
 	}
+	for _, m := range report.Moved {
+		d.AddSummary("%s is moved to %s: %s", m.From, m.To, m.Why)
+	}
 	d.summarizePartitions(report)
 	if _, err := d.exciseCheckpointed(lostReason != ""); err != nil {
 		return err

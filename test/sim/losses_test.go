@@ -210,6 +210,7 @@ func (d *disaster) repeatMetadataChanges() {
 			d.forgetTopic(t)
 			continue
 		}
+		d.addLostPartitions(t, len(listed[t.name].Partitions))
 		policy := map[bool]string{false: "delete", true: "compact"}[t.isCompacted]
 		run("topic alter %s --set retention.ms=%d --set cleanup.policy=%s --yes", t.name,
 			t.retentionSetting.value.Milliseconds(), policy)
@@ -226,6 +227,29 @@ func (d *disaster) repeatMetadataChanges() {
 	}
 	run("config set cluster chronik.memory.bytes=0 min.insync.replicas=%d", min(2, len(c.Machines)))
 	run("cluster resume-deletion --apply")
+}
+
+// addLostPartitions adds the last partitions of a topic again if no replica has kept the files that identify them, and
+// the plan has said that such partitions are gone.
+func (d *disaster) addLostPartitions(t *topic, remaining int) {
+	isStated := slices.ContainsFunc(d.stated, func(l clusterplan.Loss) bool {
+		return strings.Contains(strings.Join(l.Other, "\n"), "no remaining file identifies")
+	})
+	loss := clusterplan.TopicLoss{Topic: t.name}
+	before := d.layout[t.name].Partitions
+	for number := int32(remaining); int(number) < len(before); number++ {
+		if slices.ContainsFunc(d.site.Machines, func(m *world.Machine) bool {
+			return slices.Contains(before[number].Replicas, int32(m.NodeID)) && !d.hasLost(m, "wal")
+		}) {
+			return
+		}
+		loss.Partitions = append(loss.Partitions, number)
+	}
+	if isStated && len(loss.Partitions) > 0 {
+		d.stated = append(d.stated, clusterplan.Loss{Topics: []clusterplan.TopicLoss{loss}})
+		line := fmt.Sprintf("topic add-partitions %s --to %d", t.name, len(before))
+		d.require(line, d.site.Run(line).Err())
+	}
 }
 
 // forgetDeletedTopics ends the checks of the topics in the trash.
