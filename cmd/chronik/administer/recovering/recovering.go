@@ -119,8 +119,8 @@ func (c *Cluster) Apply(ctx context.Context, order clusterplan.Order, report fun
 	if err != nil {
 		return err
 	}
+	defer func() { e.Close() }() // beginOnThisHost closes an endpoint that it replaces
 	e, progress, err := c.beginOnThisHost(ctx, e, order)
-	defer e.Close()
 	for err == nil {
 		report(func(p *clusterplan.Progress) { *p = progress })
 		if progress.IsDone {
