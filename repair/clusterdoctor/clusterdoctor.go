@@ -300,21 +300,41 @@ func nameNodes(ids []int32) string {
 	return names
 }
 
+// replicaKey identifies the replica of a partition on a node.
+type replicaKey struct {
+	node      int32
+	topicID   string
+	partition int32
+}
+
 // findIncomplete sets Incomplete.
 func (d *Diagnosis) findIncomplete() {
 	byID := map[int32]*Node{}
+	replicas := map[replicaKey]quorum.Replica{}
 	for _, n := range d.members() {
 		byID[*n.NodeID] = n
+		for _, r := range n.Survivor.Partitions {
+			replicas[replicaKey{*n.NodeID, r.TopicID, r.Partition}] = r
+		}
 	}
 	mayBeElsewhere := len(d.NotExamined) > d.countEmpty()
 	for _, t := range d.quorum.Image().TopicsByID { // including the trash
 		for number, p := range t.Partitions {
 			name := logstate.DirName(t.Name, int32(number))
+			on := func(node int32) quorum.Replica { return replicas[replicaKey{node, ident.Hex(t.ID), int32(number)}] }
+			// A replica that was restored from a snapshot looks intact. The high watermark of a damaged one may be the
+			// only sign that it lacks records.
+			committed := int64(0)
+			for _, id := range p.ISR {
+				if r := on(id); r.Problem != "" {
+					committed = max(committed, r.HighWatermark)
+				}
+			}
 			if !slices.ContainsFunc(p.ISR, func(id int32) bool {
 				n := byID[id]
 				return (n == nil && mayBeElsewhere) ||
 					(n != nil && !n.MayLackRecords(name) && !d.quorum.IsUnlisted(n.Survivor) &&
-						!d.quorum.IsWALRolledBack(n.Survivor))
+						!d.quorum.IsWALRolledBack(n.Survivor) && (on(id).Problem != "" || on(id).End >= committed))
 			}) {
 				tp := ident.PartitionName{Topic: t.Name, Partition: int32(number)}
 				d.Incomplete = append(d.Incomplete, Partition{tp, p.Replicas})

@@ -197,11 +197,19 @@ func (s *Survivor) collectPartitions(fsys vfs.FS, dirID [16]byte, onDisk []raftd
 			s.Partitions = append(s.Partitions, c)
 		}
 	}
+	committed := map[partitionKey]int64{}
+	for _, w := range datadir.ReadWatermarks(fsys, s.Path) {
+		committed[partitionKey{ident.Hex(w.TopicID), w.Partition}] = w.Offset
+	}
 	// The batches in the WAL may have a higher leader epoch than the partition's files.
 	for i := range s.Partitions {
 		c := &s.Partitions[i]
 		if e, found := epochs[c.key()]; found {
 			c.Epoch = max(c.Epoch, e)
+		}
+		// A damaged replica can still show how far the others must reach.
+		if c.Problem != "" {
+			c.HighWatermark = max(c.HighWatermark, committed[c.key()])
 		}
 		p := known[c.key()]
 		c.Topic = cmp.Or(p.Topic, c.Topic)

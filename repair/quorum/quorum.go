@@ -183,7 +183,7 @@ type Replica struct {
 	LogStart      int64  `json:"log_start"`
 	End           int64  `json:"end"`            // log end offset
 	Epoch         int32  `json:"leader_epoch"`   // leader epoch of its last records
-	HighWatermark int64  `json:"high_watermark"` // from the last checkpoint, so a lower bound
+	HighWatermark int64  `json:"high_watermark"` // as it was last stored, so a lower bound
 	Problem       string `json:"problem,omitempty"`
 	RaftIndex     uint64 `json:"raft_index,omitempty"` // of the entry that created the partition
 	// HighestEpoch is the highest leader epoch that the replica has known, even if it has no records of it.

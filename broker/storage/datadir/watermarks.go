@@ -67,8 +67,11 @@ func ReadWALWatermark(fsys vfs.FS, path string, dirID [16]byte) uint64 {
 }
 
 // ReadWatermarks returns the entries of the partitions, or nothing if the file cannot be used.
-func (d *Dir) ReadWatermarks() []Watermark {
-	return slices.DeleteFunc(readWatermarks(d.fsys, d.path), func(w Watermark) bool {
+func (d *Dir) ReadWatermarks() []Watermark { return ReadWatermarks(d.fsys, d.path) }
+
+// ReadWatermarks is like Dir.ReadWatermarks for a directory that is not open.
+func ReadWatermarks(fsys vfs.FS, path string) []Watermark {
+	return slices.DeleteFunc(readWatermarks(fsys, path), func(w Watermark) bool {
 		return w.Partition == walPartition
 	})
 }
