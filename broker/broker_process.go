@@ -75,9 +75,18 @@ func (b *Broker) describeService(image *metadata.Image) *stats.Service {
 	return s
 }
 
-// addTrashService adds the partitions in the trash that wait for an election. No client misses them, but they can be
-// undeleted, and their replicas stay offline until a recovery has stated their loss.
+// addTrashService adds the partitions in the trash that wait for a repair or an election. No client misses them, but
+// they can be undeleted, and their replicas stay offline until a recovery has stated their loss.
 func (b *Broker) addTrashService(s *stats.Service, image *metadata.Image) {
+	for id := range b.logs.OfflineEntries() {
+		t := image.TopicsByID[id.TopicID]
+		if t == nil || !t.InTrash() || int(id.Partition) >= len(t.Partitions) {
+			continue
+		}
+		if len(t.Partitions[id.Partition].Replicas) == 1 {
+			s.Unrepairable = append(s.Unrepairable, ident.PartitionName{Topic: t.Name, Partition: id.Partition})
+		}
+	}
 	if b.replication.Manager() == nil {
 		return
 	}
