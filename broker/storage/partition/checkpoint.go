@@ -256,10 +256,14 @@ func (l *Log) finishCheckpoint(fsys vfs.FS) error {
 	return errors.Join(errs...)
 }
 
+// isListed reports whether a checkpoint lists the partition. The LSN does not show that, because it is 0 for a log that
+// an import has written. The caller holds ioMu.
+func (l *Log) isListed() bool { return len(l.checkpointed.Segments) > 0 }
+
 // previousState is the result of Checkpoint for a partition that made no progress: its last State or, if it has none,
 // the LSN before its first frame. The caller holds ioMu.
 func (l *Log) previousState() (logstate.State, bool, error) {
-	if l.checkpointed.LSN > 0 {
+	if l.isListed() {
 		return l.checkpointed, true, nil
 	}
 	return logstate.State{LSN: l.openedLSN - 1}, false, nil
@@ -289,7 +293,7 @@ func (l *Log) parkFrames(walSynced wal.LSN) (logstate.State, bool, error) {
 	st := l.checkpointed
 	// No checkpoint lists the partition yet, so its frames are parked from its creation on, starting from an empty
 	// state.
-	if st.LSN == 0 {
+	if !l.isListed() {
 		st = logstate.EmptyState(l.Identity(), l.Config())
 		st.LSN = l.openedLSN
 	}

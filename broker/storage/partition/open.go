@@ -50,7 +50,7 @@ func Open(env *Env, r rebuild.Result, synced wal.LSN) (*Log, error) {
 	for _, base := range r.Obsolete {
 		l.segments.removed = append(l.segments.removed, removedSegment{base: base})
 	}
-	if err := l.loadActiveSegment(r.Checkpointed.LSN > 0 && !r.Modified); err != nil {
+	if err := l.loadActiveSegment(l.isListed() && !r.Modified); err != nil {
 		return nil, fmt.Errorf("open %s: %w", st.Dir, err)
 	}
 	l.mu.Lock()
