@@ -40,6 +40,7 @@ type encrypted struct {
 	keyFile    string
 	recipient  age.Recipient
 	identities []age.Identity
+	headers    headerCache
 }
 
 // Encrypt returns a store that encrypts the objects of s. keyFile holds age identities, as age-keygen writes them. The
@@ -125,7 +126,8 @@ func (e *encrypted) Put(ctx context.Context, name string, data []byte) error {
 	return e.Store.Put(ctx, name, sealed.Bytes())
 }
 
-// Get implements Store, with one request for a range that starts in the first chunk and two for any other.
+// Get implements Store, with one request for a range that starts in the first chunk and two for any other, unless
+// the object's header has just been read.
 //
 // It opens the chunks itself, because age.DecryptReaderAt needs the object's size and its last chunk. That would take
 // more requests, and damage to the last chunk would make the whole object unreadable.
@@ -135,6 +137,17 @@ func (e *encrypted) Get(ctx context.Context, name string, offset, length int64) 
 	if length != ToEnd {
 		// One more byte shows whether the last chunk of the range is the last of the object.
 		sealedLength = ((offset+max(length, 1)-1)/chunkSize-first+1)*sealedChunkSize + 1
+	}
+	if h, isCached := e.headers.get(name); isCached && first > 0 {
+		sealed, err := e.Store.Get(ctx, name, h.start+first*sealedChunkSize, sealedLength)
+		if err != nil {
+			return nil, err
+		}
+		// After an error, the object may have been written again with another header.
+		data, err := openChunks(h.aead, sealed, first, int64(len(sealed)) == sealedLength)
+		if err == nil && len(data) > 0 {
+			return clip(data, offset%chunkSize, length), nil
+		}
 	}
 	headLength := int64(maxHeaderSize)
 	if first == 0 && length == ToEnd {
@@ -150,6 +163,7 @@ func (e *encrypted) Get(ctx context.Context, name string, offset, length int64) 
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+	e.headers.put(name, aead, start)
 	sealed := clip(head, start, sealedLength)
 	if first > 0 {
 		if sealed, err = e.Store.Get(ctx, name, start+first*sealedChunkSize, sealedLength); err != nil {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"filippo.io/age"
 
@@ -43,7 +45,7 @@ func TestObjectsAreAgeFiles(t *testing.T) {
 		mustPut(t, s, "object", data)
 		for offset, want := range map[int64]int{10: 1, store.ChunkSize + 10: 2} {
 			before := m.Requests(store.Get)
-			got, err := s.Get(t.Context(), "object", offset, 3*store.ChunkSize)
+			got, err := mustEncrypt(t, m, key).Get(t.Context(), "object", offset, 3*store.ChunkSize)
 			n := m.Requests(store.Get) - before
 			if err != nil || n != want || !bytes.Equal(got, data[offset:][:3*store.ChunkSize]) {
 				t.Errorf("offset %d: %d bytes in %d requests, %v", offset, len(got), n, err)
@@ -117,4 +119,27 @@ func TestDamagedEncryptedObject(t *testing.T) {
 	if !bytes.Equal(got, data[store.ChunkSize:2*store.ChunkSize]) {
 		t.Errorf("damage to the last chunk affects the one before it: %v", err)
 	}
+}
+
+func TestHeaderIsReadOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, data := storetest.NewMemory(), randomBytes(2*store.ChunkSize)
+		s := mustEncrypt(t, m, newKey(t))
+		expectRequests := func(want int) {
+			t.Helper()
+			before := m.Requests(store.Get)
+			got, err := s.Get(t.Context(), "object", store.ChunkSize, store.ToEnd)
+			if n := m.Requests(store.Get) - before; n != want || !bytes.Equal(got, data[store.ChunkSize:]) {
+				t.Errorf("%d bytes in %d requests, want %d requests: %v", len(got), n, want, err)
+			}
+		}
+		mustPut(t, s, "object", data)
+		expectRequests(2)
+		expectRequests(1)
+		m.Replace("object", nil)
+		mustPut(t, s, "object", data)
+		expectRequests(3)
+		time.Sleep(time.Minute)
+		expectRequests(2)
+	})
 }
