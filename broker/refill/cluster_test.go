@@ -251,3 +251,21 @@ func skipLongTest(t *testing.T) {
 		t.Skip("takes seconds of processor time")
 	}
 }
+
+// The last member of the ISR is rolled back, and hands over to a replica that has more, but not everything.
+func TestSuccessorOfRestoredReplicaIsRefilled(t *testing.T) {
+	run(t, 3, 2, "min.insync.replicas=1", func(f *fixture) {
+		f.write("a=1")
+		old := f.nodes[0].Snapshot()
+		f.write("b=1")
+		f.nodes[1].Stop()
+		time.Sleep(10 * time.Second)
+		f.write("c=1")
+		f.archive()
+		f.nodes[0].Kill()
+		f.nodes[1].Start()
+		f.nodes[0].Disk = old
+		f.nodes[0].Start()
+		f.expectDurably("0:a=1 1:b=1 2:c=1")
+	})
+}

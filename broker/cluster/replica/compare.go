@@ -149,11 +149,11 @@ func (c *comparison) anyInISR(holds func(*Summary) bool) bool {
 	})
 }
 
-// knowsOfLostRecords reports whether a replica that has lost its WAL remembers a high watermark above the end of this
-// log. This node's disk has then gone back in time, and the nodes that could tell have lost their memory of it.
+// knowsOfLostRecords reports whether a damaged replica remembers a high watermark above the end of this log. The disk of
+// this node, or of the one that has handed the leadership over, has then gone back in time.
 func (c *comparison) knowsOfLostRecords() bool {
 	return !c.trusted && slices.ContainsFunc(c.Others, func(o Summary) bool {
-		return o.Offline && o.EndUnknown && c.isEligible(&o) && o.HighWatermark > max(c.Own.End, o.End)
+		return o.Offline && c.isEligible(&o) && o.HighWatermark > max(c.Own.End, o.End)
 	})
 }
 

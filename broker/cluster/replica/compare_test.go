@@ -189,6 +189,8 @@ func TestRememberedHighWatermarkBlocksShorterLog(t *testing.T) {
 	others := []Summary{emptied, logOf(3).with(withoutWAL)}
 	for _, c := range []comparisonCase{
 		{name: "above the log", isr: isr1, own: short, others: others, want: "wait missing-tail"},
+		{name: "without its segments", isr: isr1, own: short,
+			others: []Summary{logOf(2).with(offline).with(committedTo(101))}, want: "wait missing-tail"},
 		{name: "accepted", isr: isr1, own: short, others: others, accept: MissingTail, want: "lead []"},
 		{name: "after an unclean election", isr: isr1, own: short, others: others, unclean: 9, want: "lead []"},
 		{name: "at the end of the log", isr: isr1, own: logOf(1, 1, 101), others: others, want: "lead []"},

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
@@ -29,7 +30,7 @@ func (rl *replicatedLog) awaitRefillLocked(s Survey) (skipTo int64, isWaiting bo
 	}
 	s.Committed = rl.replica.committed
 	d := Decide(a, s)
-	isInDoubt := s.IsLossAccepted(a) || refiller.IsDue(rl.log, a.UncleanEpoch)
+	isInDoubt := s.IsLossAccepted(a) || s.followsDamagedMember(a) || refiller.IsDue(rl.log, a.UncleanEpoch)
 	if d.Obstacle != MissingTail && (d.Action != Lead || !isInDoubt) {
 		return 0, false
 	}
@@ -38,6 +39,21 @@ func (rl *replicatedLog) awaitRefillLocked(s Survey) (skipTo int64, isWaiting bo
 		return 0, !isDone
 	}
 	return usedEnd, false
+}
+
+// followsDamagedMember reports whether all other members of the ISR have reported damage, and have not caught up since.
+// Such a replica stays in the ISR only as its last member, so this one has joined by a handover, and may lack records.
+func (s *Survey) followsDamagedMember(a Assignment) (follows bool) {
+	for _, o := range s.Others {
+		if !slices.Contains(a.ISR, o.Node) {
+			continue
+		}
+		if !o.Reported || o.Current {
+			return false
+		}
+		follows = true
+	}
+	return follows
 }
 
 // VerifiedUncleanEpoch returns the partition's unclean epoch, if the log has since led or caught up with a leader.
