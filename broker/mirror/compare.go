@@ -107,11 +107,13 @@ func (w *worker) compare(
 	image := w.Meta.Image()
 	led := w.led()
 	var ids []ident.TopicPartition
+	var ownStarts []int64 // they follow those of the source, so they are read first
 	for _, c := range all {
 		if t := image.Topics[c.Topic]; t != nil {
 			if id := (ident.TopicPartition{TopicID: t.ID, Partition: c.Partition}); led[id] != nil {
 				own = append(own, c)
 				ids = append(ids, id)
+				ownStarts = append(ownStarts, led[id].log.LocalStart())
 			}
 		}
 	}
@@ -132,6 +134,9 @@ func (w *worker) compare(
 		c.Next = max(c.Next, starts[id].offset, log.LocalStart())
 		for err == nil && !isCompared(*c) && time.Now().Before(deadline) {
 			err = w.compareNext(ctx, deadline, id, log, c)
+		}
+		if err == nil && isCompared(*c) && log.Config().Fed {
+			c.Difference = cmp.Or(c.Difference, led[id].describeLackedStart(starts[id].offset, ownStarts[i]))
 		}
 		// The next request repeats a read that was postponed.
 		if err != nil && !errors.Is(err, errReadPostponed) {

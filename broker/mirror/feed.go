@@ -45,6 +45,7 @@ type feedProgress struct {
 	others      otherWrites  // tells the batches of the source's own clients from the forwarded ones
 	newest      time.Time    // the latest timestamp that was copied, unless it was in the future
 	missed      string       // describes the last offsets that the source has deleted before they were copied
+	lackedStart string       // see describeLackedStart
 	isTrimming  atomic.Bool  // followLogStart is moving the log start; its callback clears this without the mutex
 
 	readWait       time.Duration // the time that a fetch gives the source to read remote storage, or 0 if it needs none
@@ -437,9 +438,11 @@ func (f *fetch) observeSource(result *kmsg.FetchResponseTopicPartition, at time.
 		sourceEnd: result.HighWatermark, sourceEpoch: f.route.epoch, now: now,
 		deleteRetention: time.Duration(min(cfg.DeleteRetentionMs, 1<<40)) * time.Millisecond,
 	}
+	lackedStart := f.describeLackedStart(result.LogStartOffset, f.log.LocalStart())
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.confirmed = f.route
+	f.lackedStart = lackedStart
 	if len(result.RecordBatches) > 0 {
 		f.tracked.servedAt = now
 	}
@@ -545,4 +548,14 @@ func (p *tracked) followLogStart(sourceStart int64) {
 	if to > p.log.LocalStart() && p.log.Config().Fed && p.isTrimming.CompareAndSwap(false, true) {
 		p.log.DeleteRecords(to, func(int64, error) { p.isTrimming.Store(false) })
 	}
+}
+
+// describeLackedStart names the offsets that the source has before the start of the copy, or returns "". That happens
+// if the source has undeleted records, because a link only appends.
+func (p *tracked) describeLackedStart(sourceStart, start int64) string {
+	if sourceStart < 0 || sourceStart >= start {
+		return ""
+	}
+	return fmt.Sprintf("the source has the deleted offsets %d to %d of %s again; to get them here, delete the copy of "+
+		"the topic, and copy it again", sourceStart, start-1, p.name)
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -321,7 +322,8 @@ func (p *tracked) describe(t *metadata.Topic, v *view, now time.Time) partitionR
 	r := partitionReport{
 		TopicPartition: p.id, Start: status.LogStart, Committed: status.HighWatermark, End: status.LogEnd,
 		Bytes: status.Size, SourceEnd: -1, LagMS: -1, WrittenMS: -1, TrackedMS: now.Sub(p.since).Milliseconds(),
-		IsDrained: p.isDrainedLocked(), IsGone: v.lacks(p.id), Obstacle: p.obstacle, Missed: p.missed, Stop: p.stop,
+		IsDrained: p.isDrainedLocked(), IsGone: v.lacks(p.id), Obstacle: p.obstacle, Stop: p.stop,
+		Missed: cmp.Or(p.lackedStart, p.missed),
 	}
 	r.IsWriting = p.isBusy && t.Mirror.IsPromoted()
 	r.HasMarkers = hasMarkers(p.log)

@@ -49,3 +49,15 @@ func TestMigrationLeavesTieringOnSource(t *testing.T) {
 			"orders is not copied: it is tiered here")
 	})
 }
+
+func TestMigrationNamesUndeletedRecords(t *testing.T) {
+	migrate(t, 1, func(m *migration) {
+		m.there.addArchive()
+		m.there.MustRun("topic delete-records orders --partition 0 --before 2 --yes")
+		m.link("")
+		m.here.await(0, "mirror status --verify --idle 0s")
+		m.there.MustRun("undelete records orders --apply")
+		m.here.await(0, "mirror status --idle 0s", "offsets 0 to 1 of orders-0 again")
+		m.Must(checkContains(m.here.Run("mirror status --verify --idle 0s").Output(), " 1 different"))
+	})
+}
