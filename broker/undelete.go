@@ -88,6 +88,7 @@ func (b *Broker) listDeleted(ctx context.Context, args operation.Listing, _ bool
 // describeHidden describes hidden topics, in the order in which they were hidden.
 func (b *Broker) describeHidden(topics []*metadata.Topic) (all operation.HiddenTopics) {
 	slices.SortFunc(topics, func(x, y *metadata.Topic) int { return cmp.Compare(x.Hidden.Index, y.Hidden.Index) })
+	isRemoved := func(id int32) bool { return b.Image().Brokers[id] == nil }
 	for _, t := range topics {
 		d := operation.HiddenTopic{
 			Name: t.Hidden.Name, ID: ident.Base64(t.ID), Restoring: t.Hidden.Restoring,
@@ -99,6 +100,9 @@ func (b *Broker) describeHidden(topics []*metadata.Topic) (all operation.HiddenT
 		for index, p := range t.Partitions {
 			if p.Leader < 0 {
 				d.Leaderless++
+			}
+			if slices.ContainsFunc(p.Replicas, isRemoved) {
+				d.Stranded++
 			}
 			l := b.logs.OpenLog(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
 			if l == nil || p.Leader != b.env.NodeID {

@@ -21,6 +21,8 @@ type DeletedTopic struct {
 	Partitions int       `json:"partitions"`
 	Leaderless int       `json:"leaderless_partitions"`
 	Bytes      *int64    `json:"bytes"` // of one replica; nil unless the leaders of all partitions responded
+	// Stranded counts the partitions with a replica on a node that has been removed.
+	Stranded int `json:"stranded_partitions,omitempty"`
 
 	OpenTransactions int `json:"-"`
 }
@@ -66,6 +68,7 @@ func Collect(s *session.Session, what operation.Listing) (Inventory, error) {
 		d := DeletedTopic{
 			Topic: t.Name, ID: t.ID, Restoring: t.Restoring, Deleted: t.Hidden, LeftMS: t.LeftMS,
 			Partitions: t.Partitions, Leaderless: t.Leaderless, OpenTransactions: t.OpenTransactions,
+			Stranded: t.Stranded,
 		}
 		if t.Led == t.Partitions {
 			d.Bytes = &t.Bytes

@@ -138,7 +138,11 @@ func (s *simulation) undeleteTopic(t *topic, _ arguments) {
 		skip("the trash may have only an earlier topic of this name")
 		return
 	}
-	t.exists.note(s.change(t.home, "undelete topic %s --apply", t.name), true)
+	r := s.runChange(t.home, "undelete topic "+t.name+" --apply")
+	t.exists.note(outcomeOf(r), true)
+	if strings.Contains(r.Stdout, "a removed node had a replica") {
+		s.settle() // reassigns it
+	}
 	s.startClients()
 }
 

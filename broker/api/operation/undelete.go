@@ -91,6 +91,8 @@ type HiddenTopic struct {
 	LeftMS     int64     `json:"left_ms"` // running time until the trash deletes it
 	Partitions int       `json:"partitions"`
 	Leaderless int       `json:"leaderless,omitempty"` // partitions without a leader
+	// Stranded counts the partitions with a replica on a node that has been removed.
+	Stranded int `json:"stranded,omitempty"`
 
 	// The remaining fields describe the partitions that the responding node leads.
 	Led              int   `json:"led"`

@@ -106,6 +106,10 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		if err := reveal(true); err != nil {
 			return err
 		}
+		if t.Stranded > 0 {
+			report.Next = s.Advice.Command("partition reassign plan").Flag("--topic", args.Name).
+				Flag("--out", "plan.json")
+		}
 	} else {
 		report.Next = o.applyCommand(t, others).In(s.Advice)
 	}
@@ -197,6 +201,10 @@ func (r topicReport) print(w io.Writer) error {
 	if r.Leaderless > 0 {
 		text += fmt.Sprintf("%d of its partitions have no leader; after the undelete, %s says why\n",
 			r.Leaderless, r.scope.Command("cluster status").Quoted())
+	}
+	if r.Stranded > 0 {
+		text += fmt.Sprintf("a removed node had a replica of %s; that copy is missing until a reassignment\n",
+			humanize.Count(r.Stranded, "partition"))
 	}
 	_, err := io.WriteString(w, text)
 	return cmp.Or(err, output.WriteNext(w, r.Next))
