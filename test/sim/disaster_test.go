@@ -41,6 +41,7 @@ type disaster struct {
 	remains    remains // after the damage
 	// storeFault is "start" or "apply" if the store fails for a while from then on.
 	storeFault string
+	absent     []*world.Machine // see restartAbsent
 
 	lost     []*world.Machine // the nodes that the operator has declared lost
 	peers    string           // the list with which `recover` has said to start empty nodes, or ""
@@ -176,6 +177,9 @@ func (d *disaster) damage(list string) bool {
 		if node == "store" {
 			d.storeFault = kind
 		}
+		if node == "absent" {
+			d.absent = append(d.absent, d.selectMachines(kind)...)
+		}
 		for _, m := range d.selectMachines(node) {
 			switch kind {
 			case "snapshot":
@@ -244,6 +248,7 @@ func (d *disaster) bringBack(interruptions int) {
 		}
 	}
 	time.Sleep(time.Duration(5+d.Rand.IntN(12)) * time.Second)
+	d.restartAbsent()
 	keep := ""
 	var plan clusterplan.Plan
 	var loss planLoss
@@ -269,6 +274,16 @@ func (d *disaster) bringBack(interruptions int) {
 		}
 	}
 	d.failf("the cluster does not come back: %s %q", plan.Diagnosis, plan.Next)
+}
+
+// restartAbsent kills the nodes that the damage names with "absent:NODE", and starts one after each half minute.
+func (d *disaster) restartAbsent() {
+	d.endNodes(d.Kill, d.absent...)
+	for _, m := range d.absent {
+		time.Sleep(30 * time.Second)
+		startWaiting(m)
+	}
+	d.absent = nil
 }
 
 func (d *disaster) makePlan(line string) (clusterplan.Plan, planLoss) {

@@ -16,9 +16,6 @@ import (
 // planWithController plans for a cluster that has an active controller. Its nodes repair most damage themselves. The
 // plan is for those that cannot start, and for the partitions that wait for an operator.
 func (p *planner) planWithController(ctx context.Context) error {
-	if err := p.restoreIdentities(ctx); err != nil || p.IsBlocked {
-		return err
-	}
 	for _, s := range p.subjects {
 		var err error
 		switch {

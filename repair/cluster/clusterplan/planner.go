@@ -184,7 +184,16 @@ func (p *planner) decide(ctx context.Context) error {
 	if err := each(examined, func(s *subject) error { return p.examine(ctx, s) }); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(examined, func(s *subject) bool { return s.first.Local.HasProblem("diverged") }) {
+	// A node without an identity has not been able to compare its metadata with the others.
+	isUncompared := p.hasController() &&
+		slices.ContainsFunc(examined, func(s *subject) bool { return s.first.Local.LacksIdentity() })
+	if isUncompared {
+		if err := p.restoreIdentities(ctx); err != nil || p.IsBlocked {
+			return err
+		}
+	}
+	hasDiverged := func(s *subject) bool { return s.first.Local.HasProblem("diverged") }
+	if isUncompared || slices.ContainsFunc(examined, hasDiverged) {
 		rest := where(p.subjects, func(s *subject) bool { return s.first == nil })
 		if err := each(rest, func(s *subject) error { return p.examine(ctx, s) }); err != nil {
 			return err
