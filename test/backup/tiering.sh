@@ -24,7 +24,8 @@ restart_node() {
 
 # outgrow_disk URL DISK_MIB TOPIC_MIB: the node is killed once under the producer, and once under each consumer.
 outgrow_disk() {
-  local count=$(($3 * 64)) since=$((($(date +%s) - 86400) * 1000)) client job key libs
+  # The timestamps are in the future, because a search by time also finds transaction markers.
+  local count=$(($3 * 64)) since=$((($(date +%s) + 86400) * 1000)) client job key libs
   local flags=(disk/data --set "chronik.archive.url=$1")
   libs="$(test/kafka/kafka install)/libs/*"
   javac -proc:none -cp "$libs" -d "$dir" test/backup/Numbered.java
@@ -35,7 +36,7 @@ outgrow_disk() {
   mount -o loop "$dir/disk.img" "$dir/disk"
   start_node "${flags[@]}"
   "$chronik" topic create large --partitions 1 --set remote.storage.enable=true \
-    --set "local.retention.bytes=$(($2 * 1048576 / 16))"
+    --set "local.retention.bytes=$(($2 * 1048576 / 16))" --set message.timestamp.after.max.ms=172800000
   "$dir/numbered" "$CHRONIKD_BOOTSTRAP" write "$count" "$since" &
   job=$!
   pids=("$job" "${pids[@]}")
