@@ -154,12 +154,16 @@ func (b *Broker) missingArchiveConditions() []condition.Condition {
 	if b.Image().Archive.Head == "" || !b.Config().Topic(nil).Archive {
 		return nil
 	}
+	next := advice.Command("config set", "cluster", "chronik.archive.enable=false").
+		Because("set chronik.archive.url on every node; to do without a backup, run")
+	if len(b.Image().Archive.Histories) > 0 {
+		next = advice.Text("set chronik.archive.url as on the other nodes, and restart the node")
+	}
 	return []condition.Condition{{
 		Kind: condition.ArchiveStopped, Level: condition.Critical, Node: b.env.NodeID, Count: 1,
 		Text: fmt.Sprintf("no backup is written: the cluster has an archive, but node %d has no chronik.archive.url",
 			b.env.NodeID),
-		Next: advice.Command("config set", "cluster", "chronik.archive.enable=false").
-			Because("set chronik.archive.url on every node; to do without a backup, run"),
+		Next: next,
 	}}
 }
 
@@ -197,8 +201,9 @@ func (b *Broker) takeOverArchive(
 		ClusterID: r.GetClusterId(), AgeMS: r.GetAgeMs(),
 	}
 	for _, lost := range r.GetLostHistory() {
-		result.LostHistory.Ranges = append(result.LostHistory.Ranges,
-			tiering.DescribeRange(b.Image(), lost.Key.ID(), archive.Range{First: lost.Start, End: lost.End}))
+		loss := tiering.DescribeRange(b.Image(), lost.Key.ID(), archive.Range{First: lost.Start, End: lost.End})
+		loss.IsUnclaimed = lost.Excluded
+		result.LostHistory.Ranges = append(result.LostHistory.Ranges, loss)
 	}
 	return result, nil
 }

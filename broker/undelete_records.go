@@ -144,9 +144,13 @@ func (b *Broker) surveyRanges(
 			deleted, hasOlder := a.DeletedRange(id, t.Index, removedEnd, r.Start)
 			var s archive.Survey
 			s, errs[i] = a.NewDeletedReader(id, t.Index, removedEnd).Survey(ctx, deleted, sinceMS)
-			r.First, r.Bytes, r.IsDamaged = s.First, s.Bytes, s.IsDamaged
-			r.FirstTimestamp, r.LastTimestamp = s.FirstTimestamp, s.LastTimestamp
-			r.RetentionMS, r.RetentionBytes = settings.RetentionMs, settings.RetentionBytes
+			r.First = s.First
+			r.Bytes = s.Bytes
+			r.IsDamaged = s.IsDamaged
+			r.FirstTimestamp = s.FirstTimestamp
+			r.LastTimestamp = s.LastTimestamp
+			r.RetentionMS = settings.RetentionMs
+			r.RetentionBytes = settings.RetentionBytes
 			r.HasOlder = hasOlder && s.First == deleted.First
 		})
 	}
@@ -195,10 +199,8 @@ func (b *Broker) requestUndeletes(ctx context.Context, t *metadata.Topic, starts
 		changes = append(changes, metadata.NewHistoryChange(metapb.HistoryChange_REQUEST_UNDELETE,
 			ident.TopicPartition{TopicID: t.ID, Partition: index}, metadata.History{Start: starts[index]}))
 	}
-	for chunk := range slices.Chunk(changes, metadata.MaxHistoryChanges) {
-		if _, err := b.meta.Commit(ctx, &metapb.ChangeHistories{Changes: chunk}); err != nil {
-			return err
-		}
+	if err := b.archiver.ChangeHistories(ctx, changes); err != nil {
+		return err
 	}
 	b.env.Logger.Info("undelete of records requested", "topic", t.Name, "partitions", len(changes))
 	return nil

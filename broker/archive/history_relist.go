@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
@@ -45,8 +46,19 @@ func (s StoredHistory) Missing(h History, r Range) []Range {
 	return h.Holes(r)
 }
 
-// UnlistedPacks describes the packs of a partition that the catalog does not know by their own tables, those of the
-// latest leaders first. It omits damaged ones. keyID is recorded in the entries.
+// FindMissingHistory is StoredHistory.Missing for a listing of one partition's packs.
+func (a *Archive) FindMissingHistory(ctx context.Context, id ident.TopicPartition, r Range) ([]Range, error) {
+	entries, err := a.Store.List(ctx, historyDirOf(id))
+	if err != nil {
+		return nil, err
+	}
+	return StoredHistory{id: entries}.Missing(a.History(id), r), nil
+}
+
+// UnlistedPacks describes the packs of a partition that the catalog does not know by their own tables. It omits
+// damaged ones. keyID is recorded in the entries.
+//
+// The latest uploads come first, because a cluster that was rolled back uses its offsets and leader epochs again.
 func (a *Archive) UnlistedPacks(
 	ctx context.Context, stored StoredHistory, id ident.TopicPartition, keyID uint64,
 ) (packs []*archivepb.HistoryPack, _ error) {
@@ -57,7 +69,9 @@ func (a *Archive) UnlistedPacks(
 	for _, r := range a.state.Released {
 		isKnown[r.Name] = true
 	}
+	written := map[string]time.Time{}
 	for _, e := range stored[id] {
+		written[e.Name] = e.Modified
 		if isKnown[e.Name] {
 			continue
 		}
@@ -68,7 +82,8 @@ func (a *Archive) UnlistedPacks(
 		}
 	}
 	slices.SortFunc(packs, func(p, q *archivepb.HistoryPack) int {
-		return cmp.Or(cmp.Compare(epochIn(q, q.End-1), epochIn(p, p.End-1)), cmp.Compare(p.First, q.First))
+		return cmp.Or(written[q.Name].Compare(written[p.Name]),
+			cmp.Compare(epochIn(q, q.End-1), epochIn(p, p.End-1)), cmp.Compare(p.First, q.First))
 	})
 	return packs, nil
 }

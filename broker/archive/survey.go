@@ -61,11 +61,15 @@ func (r *RangeReader) Survey(ctx context.Context, offsets Range, sinceMs int64) 
 	if err != nil {
 		return s, err
 	}
+	if !found {
+		// An undelete stops at a hole, so nothing before it can come back.
+		return Survey{Range: Range{s.End, s.End}, FirstTimestamp: -1, LastTimestamp: -1, IsDamaged: true}, nil
+	}
 	if headers := batchHeaders(last.Batches); len(headers) > 0 {
 		s.LastTimestamp = headers[0].MaxTimestamp
 	}
 	s.Bytes, err = r.estimateBytes(ctx, s.Range)
-	s.IsDamaged = s.IsDamaged || !found || len(r.damage) > 0
+	s.IsDamaged = s.IsDamaged || len(r.damage) > 0
 	return s, err
 }
 

@@ -15,7 +15,7 @@ type TakeOverResult struct {
 	Manifest  uint64 `json:"manifest"`             // the number of the newest manifest; 0 if the store has none
 	ClusterID string `json:"cluster_id,omitempty"` // of the cluster that wrote that manifest
 	AgeMS     int64  `json:"age_ms"`               // of that manifest, by the store's clock
-	// LostHistory is what the store lacks of the records that only the archive had.
+	// LostHistory is the history that the store lacks, or that continues another copy of this cluster.
 	LostHistory HistoryLosses `json:"lost_history,omitzero"`
 }
 

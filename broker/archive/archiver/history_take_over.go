@@ -35,6 +35,8 @@ type historyTakeOver struct {
 	claimed   []archive.History     // what the cluster is going to serve
 	unclaimed []archive.History     // what stays in the catalog until an operator discards it
 	lost      []*archivepb.Position // the claimed offsets that neither the store nor the leader has
+	// abandoned has the offsets that another copy of the cluster has added to a claimed history.
+	abandoned []*archivepb.Position
 }
 
 // planHistories plans the take-over of the histories in an archive. all has the positions of the cluster.
@@ -98,6 +100,7 @@ func (t *historyTakeOver) add(ctx context.Context, id ident.TopicPartition, at *
 		return nil
 	}
 	t.claimed = append(t.claimed, h)
+	t.addAbandoned(h, listed.State.GetEnd(), at)
 	remote := archive.Range{First: h.State.Start, End: h.State.End}
 	if at != nil && !at.Incomplete {
 		remote.End = at.Start
@@ -106,6 +109,27 @@ func (t *historyTakeOver) add(ctx context.Context, id ident.TopicPartition, at *
 		t.lost = append(t.lost, &archivepb.Position{Key: archivepb.NewKey(id), Start: r.First, End: r.End})
 	}
 	return nil
+}
+
+// addAbandoned records the listed offsets at which this cluster's log has no records, or may have other ones. Its own
+// uploads are going to replace them.
+func (t *historyTakeOver) addAbandoned(h archive.History, listedEnd int64, at *archivepb.Position) {
+	shared := listedEnd
+	if at != nil && !at.Incomplete {
+		shared = at.End
+	}
+	if own := t.own.Position(h.ID); own != nil && !t.isRecovered {
+		shared = min(shared, own.End)
+	}
+	if first := max(shared, h.State.End); first < listedEnd {
+		t.abandoned = append(t.abandoned,
+			&archivepb.Position{Key: archivepb.NewKey(h.ID), Start: first, End: listedEnd, Excluded: true})
+	}
+}
+
+// listLosses returns TakenOver.LostHistory. Excluded marks the offsets that the store has.
+func (t *historyTakeOver) listLosses() []*archivepb.Position {
+	return slices.Concat(t.lost, t.abandoned)
 }
 
 // collectPacks returns all packs that belong to this cluster's log of a partition.
@@ -148,6 +172,9 @@ func (t *historyTakeOver) chooseState(
 	case known.UndeletedMs > listed.UndeletedMs ||
 		(known.UndeletedMs == listed.UndeletedMs && known.Start > state.Start):
 		state = proto.CloneOf(known)
+	default:
+		// A higher start may be the deletion of a copy of the cluster.
+		state.Start = min(state.Start, known.Start)
 	}
 	// The leader uploads again what it still has, because it may have continued without the archive.
 	if !at.Incomplete {
@@ -166,9 +193,9 @@ func (t *historyTakeOver) chooseState(
 	return state
 }
 
-// countLost returns the number of offsets that the store lacks.
+// countLost returns the number of offsets in listLosses.
 func (t *historyTakeOver) countLost() (offsets int64) {
-	for _, lost := range t.lost {
+	for _, lost := range t.listLosses() {
 		offsets += lost.End - lost.Start
 	}
 	return offsets

@@ -166,7 +166,7 @@ func Adopt(
 // TakeOver asks the writer to continue the archive that the store holds, although this cluster did not write its newest
 // manifest, or one of the newest is damaged. The points that are restorable stay so, and every partition is uploaded
 // again. Nothing changes without apply, or if archiving has not stopped. acceptLoss is the number of offsets of history
-// that the store lacks, or KeepLostHistory.
+// that the take-over loses, or KeepLostHistory.
 func (a *Archiver) TakeOver(ctx context.Context, apply bool, acceptLoss int64) (*archiverpb.TakenOver, error) {
 	node := a.Controller()
 	switch {
@@ -197,14 +197,14 @@ func (w *writer) takeOver(ctx context.Context, stop *StopError, r *archiverpb.Ta
 	if err != nil {
 		return nil, err
 	}
-	result.LostHistory = histories.lost
+	result.LostHistory = histories.listLosses()
 	switch lost := histories.countLost(); {
 	case !r.Apply:
 		return result, nil
 	case r.AcceptLoss == lost:
 		histories.discardLost()
 	case r.AcceptLoss != KeepLostHistory:
-		return nil, fmt.Errorf("the store lacks %d offsets that only the archive had; run %s to see them", lost,
+		return nil, fmt.Errorf("the take-over loses %d offsets that only the archive had; run %s to see them", lost,
 			takeOverCommand)
 	}
 	if err := w.commitHistories(ctx, histories); err != nil {

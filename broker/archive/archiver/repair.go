@@ -23,10 +23,13 @@ const damageCheckInterval = 24 * time.Hour
 func (a *Archiver) OpenForRepair(ctx context.Context) (*archive.Archive, error) {
 	opened, err := a.openNewest(ctx)
 	if opened != nil {
-		opened.OnDamage = func(archive.Damage) { a.hasMetDamage.Store(true) }
+		opened.OnDamage = func(archive.Damage) { a.NoteDamage() }
 	}
 	return opened, err
 }
+
+// NoteDamage causes a check of the archive, after a read has found records missing.
+func (a *Archiver) NoteDamage() { a.hasMetDamage.Store(true) }
 
 // checkAfterDamage requests a check of the archive if a refill has met a damaged pack. The status then reports the
 // damage, and the leaders upload again what they still have.

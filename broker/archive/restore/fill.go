@@ -181,6 +181,9 @@ func (l *fedLog) feedBlock(b archive.Block) error {
 	if err := renameProducers(b, l.Log.Identity().ID); err != nil {
 		return err
 	}
+	if l.start() < l.part.LocalStart {
+		b = raiseEpochs(b, l.Log.EpochAt(l.next-1))
+	}
 	return l.feed(excerptOf(b))
 }
 

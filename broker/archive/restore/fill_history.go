@@ -6,6 +6,7 @@ import (
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/ident"
@@ -56,6 +57,27 @@ func (l *fedLog) feedHistory() error {
 		b.End = endOfBatches(b)
 		return l.feedBlock(b)
 	})
+}
+
+// raiseEpochs returns a block in which no leader epoch is below an earlier one, or below floor. It changes the batches
+// in place. A recovery without the archive may have begun the epochs of an empty replica again, after its history.
+func raiseEpochs(b archive.Block, floor int32) archive.Block {
+	var epochs []logstate.EpochEntry
+	for _, e := range b.Epochs {
+		e.Epoch = max(e.Epoch, floor)
+		if len(epochs) == 0 || e.Epoch > epochs[len(epochs)-1].Epoch {
+			epochs = append(epochs, e)
+		}
+	}
+	b.Epochs = epochs
+	_ = batch.Each(b.Batches, func(h batch.Header, raw []byte) error { // the log reports malformed batches
+		if h.LeaderEpoch < floor {
+			batch.SetLeaderEpoch(raw, floor)
+		}
+		floor = max(floor, h.LeaderEpoch)
+		return nil
+	})
+	return b
 }
 
 // standsForLoss reports whether a block only takes the place of lost offsets, among which markers may have been.

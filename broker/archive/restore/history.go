@@ -85,7 +85,7 @@ func (p *Plan) placeHistory(ctx context.Context, r Request) (err error) {
 		}
 	}
 	// A damaged pack that stays in place is not lost by the restore. The cluster reports it.
-	if p.HistoryPlace == HistoryInPlace {
+	if p.HistoryPlace == HistoryInPlace && !r.ChecksHistory {
 		return nil
 	}
 	// All blocks are read only if there is a loss to state, because that takes as long as the restore itself.

@@ -31,6 +31,8 @@ type Request struct {
 	Behind error
 	// PlaceHistory is called if the point has history or a tiered topic. Without it, history goes onto the disks.
 	PlaceHistory func(*Plan) (HistoryPlace, error)
+	// ChecksHistory makes the plan check the history also if that stays in place.
+	ChecksHistory bool
 }
 
 // AnyLoss is the AcceptLoss of a caller that only shows the plan. It also accepts a time in a gap.

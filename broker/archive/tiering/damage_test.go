@@ -229,3 +229,69 @@ func TestUnclaimedHistoryStays(t *testing.T) {
 		f.await("the deletion", func() bool { return len(f.objects("history/")) == 0 })
 	}, hurry)
 }
+
+func TestAcceptedLossOfPartlyDeletedPack(t *testing.T) {
+	run(t, 1, tiered, func(f *fixture) {
+		f.write(3, 0)
+		f.awaitRemote()
+		f.deleteRecords(1)
+		damaged := f.index().At(1).Name
+		f.remove("packs/")
+		f.remove("history/")
+		f.expectError(1, kerr.KafkaStorageError)
+		time.Sleep(time.Minute)
+		f.discard(1, 3, false)
+		f.await("the replacement", func() bool { return f.index().At(0).Name != damaged })
+	})
+}
+
+// rollBackAfter runs a change, and then starts the node with its disk from before that.
+func (f *fixture) rollBackAfter(change func()) {
+	n := f.nodes[0]
+	f.flush()
+	before := n.Snapshot()
+	change()
+	f.flush()
+	n.Kill()
+	n.Disk = before
+	n.Start()
+}
+
+// A hold may be left from an earlier recovery, so it does not show that the archive's start is this cluster's.
+func TestTakeOverDuringHoldCancelsDeletion(t *testing.T) {
+	run(t, 1, tiered, func(f *fixture) {
+		f.write(2, large)
+		f.awaitRemote()
+		f.must(f.leader().Deletions().Hold("a test"))
+		time.Sleep(5 * time.Second)
+		f.rollBackAfter(func() {
+			f.deleteRecords(1)
+			time.Sleep(70 * time.Second)
+		})
+		f.must(f.takeOver(0))
+		f.expect(0, "0 1")
+	})
+}
+
+func TestTakeOverAfterRollbackStatesLoss(t *testing.T) {
+	run(t, 1, tiered, func(f *fixture) {
+		f.write(1, 0)
+		f.awaitRemote()
+		f.rollBackAfter(func() {
+			f.restart()
+			f.restart() // the abandoned records have the highest leader epoch
+			f.leader().Write("t", time.Now(), 0, "abandoned=")
+			f.awaitRemote()
+		})
+		f.write(1, 0)
+		if f.takeOver(0) == nil {
+			f.Fatal("the take-over has dropped history without consent")
+		}
+		f.must(f.takeOver(1))
+		f.awaitRemote()
+		// Only the packs themselves now show which of them is the right one.
+		f.remove("manifests/")
+		f.must(f.takeOver(0))
+		f.expect(0, "0 1")
+	})
+}

@@ -48,6 +48,8 @@ type Keeper struct {
 type progress struct {
 	log   *partition.Log
 	epoch int32
+	// firstSeenMs has the segments whose timestamps were in the future, by their ends.
+	firstSeenMs map[int64]int64
 	uploadProgress
 	undeleteProgress
 	repairProgress
@@ -297,7 +299,7 @@ func (t *task) run() error {
 		}
 		return nil
 	}
-	segments := t.log.Segments()
+	segments := t.listSegments()
 	return cmp.Or(t.repair(), t.dropLocal(segments), t.undelete(), t.upload(segments))
 }
 

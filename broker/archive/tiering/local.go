@@ -1,6 +1,7 @@
 package tiering
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,21 @@ func (t *task) localLimits() limits {
 		return limits{ms: -1, bytes: -1}
 	}
 	return limits{ms: t.settings.LocalRetentionMs, bytes: t.settings.LocalRetentionBytes, nowMs: t.now().UnixMilli()}
+}
+
+// listSegments returns the segments of the replica. One with a timestamp in the future ages from the time at which this
+// leader first saw it, so that a producer's wrong clock cannot keep it on the disks.
+func (t *task) listSegments() []partition.SegmentInfo {
+	segments, nowMs := t.log.Segments(), t.now().UnixMilli()
+	previous := t.firstSeenMs
+	t.firstSeenMs = map[int64]int64{}
+	for i, s := range segments {
+		if seenMs := cmp.Or(previous[s.End], nowMs); s.NewestTimestamp > seenMs {
+			t.firstSeenMs[s.End] = seenMs
+			segments[i].NewestTimestamp = seenMs
+		}
+	}
+	return segments
 }
 
 // dropLocal applies local retention. The followers adopt the new local start, as they do after any deletion.

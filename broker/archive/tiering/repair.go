@@ -113,13 +113,14 @@ func (t *task) confirmSuspects(needed archive.Range) (damaged []archive.Range, _
 // others.
 func (t *task) settleMissing(missing, accepted []archive.Range) error {
 	var lost []archive.Range
-	for _, r := range missing {
-		r.First = max(r.First, t.state.Start)
+	for _, whole := range missing {
+		r := archive.Range{First: max(whole.First, t.state.Start), End: whole.End}
 		isAccepted := func(a archive.Range) bool { return a.First <= r.First && r.End <= a.End }
 		switch {
 		case r.First >= r.End:
 		case slices.ContainsFunc(accepted, isAccepted):
-			if err := t.discard(r); err != nil {
+			// The deleted offsets are replaced too, or the damaged object would stay in the catalog.
+			if err := t.discard(whole); err != nil {
 				return err
 			}
 		default:

@@ -164,3 +164,12 @@ func TestFullDiskWithoutStore(t *testing.T) {
 		f.awaitProblem(condition.HistoryStalled, false)
 	}, withSmallReserve)
 }
+
+// KAFKA-20609
+func TestFutureTimestampLeavesDisk(t *testing.T) {
+	run(t, 1, tiered, func(f *fixture) {
+		f.leader().Write("t", time.Now().Add(50*time.Minute), 0, "0=")
+		f.awaitRemote()
+		f.expect(0, "0")
+	})
+}

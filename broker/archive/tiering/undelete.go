@@ -74,6 +74,7 @@ func (t *task) copyDeleted(holes []archive.Range) error {
 	}
 	if n := len(c.missing); n > 0 {
 		t.reachable = c.missing[n-1].End
+		t.archiver.NoteDamage()
 	}
 	if errors.Is(err, errUndecided) {
 		return nil // its timeout ends the transaction, and the node reports one that hangs

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"chronik.dev/chronik/broker/api/condition"
 )
 
 func (f *fixture) undelete() {
@@ -62,6 +64,7 @@ func TestUndeleteStopsAtHole(t *testing.T) {
 		f.undelete()
 		f.expectStarts(2, 3)
 		f.expect(2, "2 3")
+		f.awaitProblem(condition.ArchiveDamaged, true)
 	})
 }
 

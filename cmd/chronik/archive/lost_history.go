@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -41,8 +42,11 @@ func writeLosses(w io.Writer, losses operation.HistoryLosses, accept advice.Step
 	if n := losses.Offsets(); n > 0 {
 		fmt.Fprintf(w, "Consumers cannot read %s that no node has:\n%s", humanize.Count(n, "offset"),
 			describeLosses(losses))
-		fmt.Fprintf(w, "An earlier version or a copy of the store may have them. Otherwise discard them.\nnext: %s\n",
-			accept.Flag("--accept-loss", n).Line())
+		way := "An earlier version or a copy of the store may have them."
+		if slices.ContainsFunc(losses.Ranges, func(l operation.HistoryLoss) bool { return l.IsUnclaimed }) {
+			way = "A restore brings back those that the archive has; see docs/guide/backup.md."
+		}
+		fmt.Fprintf(w, "%s Otherwise discard them.\nnext: %s\n", way, accept.Flag("--accept-loss", n).Line())
 	}
 }
 

@@ -99,7 +99,8 @@ func (o *rehearseOptions) rehearse(ctx context.Context, a *output.App, url strin
 	}
 	plan, err := restore.Prepare(ctx, opened.Store, restore.Request{
 		URL: o.url, When: when, AcceptLoss: restore.AnyLoss, Now: time.Now(),
-		PlaceHistory: func(*restore.Plan) (restore.HistoryPlace, error) { return restore.HistoryInPlace, nil },
+		PlaceHistory:  func(*restore.Plan) (restore.HistoryPlace, error) { return restore.HistoryInPlace, nil },
+		ChecksHistory: true,
 	})
 	if err != nil {
 		return nil, o.explain(err)

@@ -33,7 +33,8 @@ the window, except those from a damaged manifest on. Any other cluster that writ
 stops doing so.
 
 Tiered and undeleted records exist only in the archive. If the store lacks any, the command lists them
-and needs --accept-loss. To move such an archive, copy all of its objects instead.
+and needs --accept-loss. To move such an archive, copy all of its objects instead. The same applies to
+the records that a cluster lacks after a rollback. To keep those, restore the archive instead.
 
 Without --apply, the command only describes the archive. It needs ALTER on the cluster.`,
 		Example: `  chronik archive take-over
@@ -67,7 +68,7 @@ Without --apply, the command only describes the archive. It needs ALTER on the c
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	usage.ApplyFlags(cmd, &o.apply, "take the archive over; without it, nothing changes")
-	cmd.Flags().Int64Var(&o.AcceptLoss, "accept-loss", 0, "discard the `N` offsets of history that the store lacks")
+	cmd.Flags().Int64Var(&o.AcceptLoss, "accept-loss", 0, "discard the `N` offsets of history that the plan lists")
 	return o.Declare(a, cmd, usage.ChangesClusterOnApply)
 }
 
@@ -81,7 +82,7 @@ func describeTakeOver(r operation.TakeOverResult, applied bool) session.Change {
 		}
 	}
 	if n := r.LostHistory.Offsets(); n > 0 {
-		c.Detail += fmt.Sprintf("; it lacks %d offsets of history", n)
+		c.Detail += fmt.Sprintf("; %d offsets of history are lost", n)
 	}
 	switch {
 	case !r.Needed:
