@@ -29,6 +29,7 @@ func (b *Broker) Conditions() []condition.Condition {
 			hold.Next = condition.RecoverStep // the settings to review depend on the history that the operator chooses
 		}
 		all = append(all, hold)
+		all = append(all, b.historyDoubtConditions()...)
 	}
 	if b.archiver != nil {
 		all = append(all, b.archiveConditions()...)

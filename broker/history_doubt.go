@@ -2,8 +2,13 @@ package broker
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"chronik.dev/chronik/broker/api/condition"
+	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -19,17 +24,43 @@ type forgottenHistories struct {
 	ids  map[ident.TopicPartition]bool
 }
 
+// unreadHistories stands for an archive that has not been read. Only the marks on this node's disk count then.
+var unreadHistories = &forgottenHistories{}
+
 // mayLackHistory implements the function of history.Reader.SetDoubt.
 func (b *Broker) mayLackHistory(id ident.TopicPartition) bool {
 	state, found := b.Image().Archive, b.historyDoubt.Load()
 	switch {
-	case b.archiver == nil || state.HasHistory(id):
+	case state.HasHistory(id):
 		return false
+	case b.archiver == nil || found == unreadHistories:
+		return b.deletions.HoldReason() != "" && b.replication.Marks.HadHistory(id)
 	case found == nil:
 		l := b.logs.OpenLog(id)
-		return b.deletions.HoldReason() != "" && l != nil && l.LocalStart() > 0
+		hasDeleted := l != nil && l.LocalStart() > 0
+		return b.deletions.HoldReason() != "" && (hasDeleted || b.replication.Marks.HadHistory(id))
 	}
 	return found.head == state.Head && found.ids[id]
+}
+
+// historyDoubtConditions reports the replicas whose older records wait for the take-over of the archive.
+func (b *Broker) historyDoubtConditions() []condition.Condition {
+	if b.historyDoubt.Load() == nil {
+		return nil
+	}
+	var names []string
+	for _, l := range b.logs.OpenLogs() {
+		if b.mayLackHistory(node.ReplicaID(l)) {
+			names = append(names, l.Name())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return []condition.Condition{condition.New(condition.HistoryUnreadable, b.env.NodeID, len(names),
+		advice.Command("archive take-over").Because("when the store is readable"),
+		"consumers of old records wait, because only the archive knows the history of %s", humanize.FirstFew(names, 3))}
 }
 
 // findForgottenHistories compares the metadata with the archive, if the node starts after a loss of metadata. Every
@@ -38,7 +69,7 @@ func (b *Broker) findForgottenHistories() {
 	for b.archiver != nil && !b.life.IsRegistered() && b.life.Sleep(historyCheckPause/100) {
 	}
 	// A store that does not respond must not stop the consumers of a cluster that has never had history.
-	endDoubt := func() { b.historyDoubt.CompareAndSwap(nil, &forgottenHistories{}) }
+	endDoubt := func() { b.historyDoubt.CompareAndSwap(nil, unreadHistories) }
 	defer endDoubt()
 	defer time.AfterFunc(archiveCheckTimeout, endDoubt).Stop()
 	for b.archiver != nil && b.deletions.HoldReason() != "" {

@@ -2,8 +2,10 @@ package repair
 
 import (
 	"cmp"
+	"context"
 	"math"
 
+	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/refill"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/holding"
@@ -104,7 +106,11 @@ func (d *Draft) countLoss() *inventory.Loss {
 	if err != nil {
 		return nil
 	}
-	histories := d.readImage().Archive.Histories
+	image := d.readImage()
+	var stored *archive.Archive
+	if len(image.Archive.Histories) > 0 && len(wanted) > 0 {
+		stored, _ = d.openArchive(image.ClusterID, image.Archive.Head) // the refills report an error
+	}
 	var counted []inventory.Partition
 	for i, w := range wanted {
 		s := shortfalls[w.PartitionName]
@@ -113,7 +119,9 @@ func (d *Draft) countLoss() *inventory.Loss {
 			stock.Cause = "the WAL is incomplete"
 		}
 		stock.Copies = s.listCopies(cmp.Or(replicas[i], &holding.Replica{}))
-		stock.History = inventory.History{Start: histories[w.ID()].Start, End: histories[w.ID()].End}
+		h := image.Archive.Histories[w.ID()]
+		missing, err := refill.FindMissingHistory(context.Background(), stored, w.ID(), h)
+		stock.History = inventory.History{Start: h.Start, End: h.End, IsUnread: err != nil, Missing: missing}
 		counted = append(counted, inventory.Count(stock))
 	}
 	loss := inventory.Sum(counted)

@@ -115,7 +115,8 @@ func (d *Draft) summarizeLostChanges(before, after *metadata.Image) {
 }
 
 // checkNoDependents returns ErrRefused if the truncation would remove a command that has already taken effect: the
-// creation of a partition, the deletion of a topic, the beginning of a history, or the allocation of producer IDs.
+// creation of a partition, the deletion of a topic, the beginning of a history, an undelete of records, or the
+// allocation of producer IDs.
 func checkNoDependents(before, after *metadata.Image) error {
 	for id, t := range after.TopicsByID {
 		old := before.TopicsByID[id]
@@ -132,7 +133,7 @@ func checkNoDependents(before, after *metadata.Image) error {
 		}
 	}
 	for id, h := range after.Archive.Histories {
-		if _, existed := before.Archive.Histories[id]; !existed && !h.IsEmpty() {
+		if old, existed := before.Archive.Histories[id]; (!existed || h.Start < old.Start) && !h.IsEmpty() {
 			return fmt.Errorf("%w: the truncation would remove the history of topic %s, whose records only the archive "+
 				"may have; truncate at a higher index", ErrRefused, after.TopicsByID[id.TopicID].Name)
 		}

@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"chronik.dev/chronik/broker/metadata/metapb"
@@ -40,16 +41,21 @@ func (s *State) AdoptHistories(topics []ArchivedTopic) {
 		if t == nil || t.Mirror.IsFed() {
 			continue
 		}
+		t = new(*t)
+		t.Partitions = slices.Clone(t.Partitions)
 		for i := range int32(len(t.Partitions)) {
 			id := ident.TopicPartition{TopicID: t.ID, Partition: i}
 			_, hasEnded := next.Archive.EndedHistories[id]
 			if h, exists := archived.Histories[i]; exists && !hasEnded {
 				next.Archive.Histories[id] = mergeHistories(h, next.Archive.Histories[id])
+				// A replica whose records are all in the history shows no leader epoch.
+				t.Partitions[i].LeaderEpoch = max(t.Partitions[i].LeaderEpoch, h.EndEpoch)
 			}
 		}
 		if next.HasHistory(t) && !t.IsTiered() {
-			next.putTopic(withTiering(*t, archived.Tiering))
+			t = withTiering(*t, archived.Tiering)
 		}
+		next.putTopic(t)
 	}
 	s.image.Store(&next)
 }

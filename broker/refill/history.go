@@ -5,6 +5,7 @@ import (
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/inventory"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -57,7 +58,9 @@ func (s *Sources) Offer(ctx context.Context, l Log) (*Offer, error) {
 		o.raiseStart(h.End)
 	default:
 		empty := l
-		empty.Start, empty.End, empty.HighWatermark = h.End, h.End, h.End
+		empty.Start = h.End
+		empty.End = h.End
+		empty.HighWatermark = h.End
 		empty.Epochs = nil
 		if o, err = s.offerWithoutHistory(ctx, empty); err != nil {
 			return nil, err
@@ -87,6 +90,20 @@ func findSharedEnd(l Log, h metadata.History, listed archive.History) int64 {
 		}
 	}
 	return own.First
+}
+
+// FindMissingHistory returns the offsets of a history whose packs are not in the store. The archive may be nil.
+func FindMissingHistory(
+	ctx context.Context, a *archive.Archive, id ident.TopicPartition, h metadata.History,
+) (missing inventory.Offsets, _ error) {
+	if a == nil || h.IsEmpty() {
+		return nil, nil
+	}
+	ranges, err := a.FindMissingHistory(ctx, id, archive.Range{First: h.Start, End: h.End})
+	for _, r := range ranges {
+		missing = missing.With(r.First, r.End-1)
+	}
+	return missing, err
 }
 
 // ListArchivedTopics returns the topics that have history at the newest point of an archive, which may be nil.

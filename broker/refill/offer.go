@@ -26,6 +26,8 @@ type Offer struct {
 	Displaced archive.Range
 	// UsedEnd is the offset after the last one that a source knows to have been used.
 	UsedEnd int64
+	// UsedEpoch is the highest leader epoch that the archive knows. The files of an empty log do not show it.
+	UsedEpoch int32
 	// ReplacesLog means that the log must take all offered offsets, and not only those that it lacks.
 	ReplacesLog bool
 

@@ -90,6 +90,8 @@ func (s *Sources) offerWithoutHistory(ctx context.Context, l Log) (*Offer, error
 		return o, nil
 	}
 	var cleanedUpTo int64
+	h, _ := s.findHistory(l)
+	usedEpoch := h.EndEpoch
 	if s.archive != nil {
 		extent := applyTruncations(s.archive.Extent(l.ID, l.Incarnation), mark.Removals)
 		// The restores of earlier releases have left the previous cluster's internal logs as the current ones.
@@ -97,6 +99,7 @@ func (s *Sources) offerWithoutHistory(ctx context.Context, l Log) (*Offer, error
 			extent = archive.Extent{}
 		}
 		cleanedUpTo = extent.CleanedUpTo
+		usedEpoch = max(usedEpoch, extent.LastEpoch)
 		o = compare(l, extent)
 		o.Origin = FromArchive
 		reader := archiveReader{ctx, s.archive.NewRangeReader(l.ID, l.Incarnation)}
@@ -107,6 +110,7 @@ func (s *Sources) offerWithoutHistory(ctx context.Context, l Log) (*Offer, error
 		return nil, err
 	}
 	o.removals = mark.Removals
+	o.UsedEpoch = usedEpoch
 	if mark.Pending != nil {
 		o.Start = max(o.Start, mark.Pending.Start)
 	}

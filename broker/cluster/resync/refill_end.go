@@ -42,6 +42,8 @@ func (f *Refiller) refillLog(task resyncTask, l *partition.Log, logEpoch int32) 
 	lastEpoch := int32(-1)
 	if offer.Continues() {
 		lastEpoch = logstate.EpochAt(offer.Epochs, offer.End)
+	} else if own.End <= max(own.Start, offer.Start) && offer.UsedEpoch > logEpoch {
+		lastEpoch = offer.UsedEpoch
 	}
 	w, err := l.BeginRefill(logEpoch, lastEpoch)
 	if err != nil {

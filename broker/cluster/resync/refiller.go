@@ -142,6 +142,7 @@ func (f *Refiller) visitDueLogs(image *metadata.Image) (isAnyDue bool) {
 			if !slices.Contains(p.Replicas, f.NodeID) {
 				continue
 			}
+			f.marks.RecordHistory(image, id)
 			// The replica manager requests the refill of a replicated log that departs from its history.
 			mayDepart := len(p.Replicas) == 1 && t.Feed == nil && f.mayDepartFromHistory(image, id)
 			if !mayDepart && !f.marks.IsDueAfter(id, -1, p.UncleanEpoch) {

@@ -20,8 +20,9 @@ import (
 // until the resyncer has refilled it. The marks are kept in datadir.RefillFile.
 type RefillMarks struct {
 	*node.Env
-	meta *node.MetaClient
-	logs *node.LogTable
+	meta      *node.MetaClient
+	logs      *node.LogTable
+	deletions *node.DeletionGate
 
 	hasSource   atomic.Bool // the node has a store, or other files from which it can refill
 	hasMarks    atomic.Bool // lets requests pass without mu
@@ -39,7 +40,8 @@ type RefillMarks struct {
 
 func newRefillMarks(p *node.Parts) *RefillMarks {
 	return &RefillMarks{
-		Env: p.Env, meta: p.Meta, logs: p.Logs, all: datadir.Refills{}, withoutArchive: map[ident.TopicPartition]bool{},
+		Env: p.Env, meta: p.Meta, logs: p.Logs, deletions: p.Deletions, all: datadir.Refills{},
+		withoutArchive: map[ident.TopicPartition]bool{},
 	}
 }
 
@@ -193,6 +195,17 @@ func (m *RefillMarks) MarkBased(id ident.TopicPartition) {
 			r.Removals[i].IsArchived = true
 		}
 	})
+}
+
+// HadHistory reports whether a partition had a history when this node last had complete metadata.
+func (m *RefillMarks) HadHistory(id ident.TopicPartition) bool { return m.get(id).HasHistory }
+
+// RecordHistory updates HadHistory. Every loss of metadata puts deletions on hold, so the mark stays during a hold.
+func (m *RefillMarks) RecordHistory(image *metadata.Image, id ident.TopicPartition) {
+	exists := image.Archive.HasHistory(id)
+	if exists != m.HadHistory(id) && (exists || (image.DeletionHold() == "" && m.deletions.HoldReason() == "")) {
+		m.update(id, func(r *datadir.Refill) { r.HasHistory = exists })
+	}
 }
 
 func (m *RefillMarks) get(id ident.TopicPartition) datadir.Refill {

@@ -24,6 +24,8 @@ type Refill struct {
 	// CheckedEpoch is the newest unclean leader epoch since which the log is known to have all archived records.
 	CheckedEpoch int32     `json:"checkedEpoch,omitempty"`
 	Removals     []Removal `json:"removals,omitempty"`
+	// HasHistory shows that the partition has a history, in case the metadata is lost while the store is down.
+	HasHistory bool `json:"history,omitempty"`
 }
 
 // PendingRefill says what a log may lack.
@@ -92,7 +94,7 @@ func LoadRefills(fsys vfs.FS, path string) (Refills, error) {
 func WriteRefills(fsys vfs.FS, path string, all Refills) error {
 	var file refillsFile
 	for id, r := range all {
-		if r.Pending != nil || r.CheckedEpoch != 0 || len(r.Removals) > 0 {
+		if r.Pending != nil || r.CheckedEpoch != 0 || len(r.Removals) > 0 || r.HasHistory {
 			file.Partitions = append(file.Partitions, storedRefill{ident.Hex(id.TopicID), id.Partition, r})
 		}
 	}

@@ -18,6 +18,8 @@ type Partition struct {
 	FromArchive int64  `json:"from_archive"` // the part of Kept that no replica has
 	FromKafka   int64  `json:"from_kafka,omitempty"`
 	InHistory   int64  `json:"in_history,omitempty"` // the part of Kept that lies below the local start
+	// MissingHistory has the offsets below the local start whose packs the store lacks. A plan does not discard them.
+	MissingHistory Offsets `json:"missing_history,omitempty"`
 	// Lost has the offsets that are known to be gone. After a divergence, other records may have some of them.
 	Lost        Offsets `json:"lost"`
 	LostRecords int64   `json:"lost_records"` // the size of Lost, without the offsets of known markers
@@ -53,7 +55,9 @@ func (p *Partition) Records() int64 {
 func (p *Partition) MayLose() bool { return p.UnknownFrom != nil || len(p.Lost) > 0 }
 
 // IsAffected reports whether the replicas lack anything, or may lack it.
-func (p *Partition) IsAffected() bool { return p.MayLose() || p.FromArchive+p.FromKafka > 0 }
+func (p *Partition) IsAffected() bool {
+	return p.MayLose() || p.FromArchive+p.FromKafka > 0 || len(p.MissingHistory) > 0
+}
 
 // maxGroupLead limits the offsets that a partition skips for the sake of a group.
 const maxGroupLead = math.MaxInt32
@@ -85,7 +89,8 @@ func Count(s Stock) Partition {
 		p.NewestKept = c.log.Newest
 	}
 	if !s.History.IsUnread {
-		p.InHistory = max(0, min(c.start, s.History.End)-s.History.Start)
+		p.MissingHistory = s.History.Missing.Within(0, c.start-1)
+		p.InHistory = max(0, min(c.start, s.History.End)-s.History.Start-p.MissingHistory.Len())
 		p.Kept += p.InHistory
 	}
 	end := c.findLost(&p)

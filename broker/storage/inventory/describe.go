@@ -37,6 +37,8 @@ func isInternal(topic string) bool { return internalContents[topic] != "" }
 // Headline returns the total in a few words.
 func (l *Loss) Headline() string {
 	switch known := l.CountKnown(); {
+	case l.Total == 0 && l.describeMissingHistory() != "":
+		return "the plan discards nothing, but history is missing"
 	case l.Total == 0:
 		return "nothing"
 	case l.Total > 0:
@@ -119,8 +121,8 @@ func (l *Loss) listSentences() (sentences []string) {
 	for _, name := range l.Unread {
 		unread = append(unread, "not read: "+name)
 	}
-	for _, text := range slices.Concat([]string{l.describeGone(), l.describeCause()}, unread, l.Other,
-		l.describeGroups(), []string{l.describeAborted(), l.describeInternal()}) {
+	for _, text := range slices.Concat([]string{l.describeGone(), l.describeMissingHistory(), l.describeCause()},
+		unread, l.Other, l.describeGroups(), []string{l.describeAborted(), l.describeInternal()}) {
 		if text != "" {
 			sentences = append(sentences, strings.ToUpper(text[:1])+text[1:]+".")
 		}
@@ -141,6 +143,23 @@ func (l *Loss) describeGone() string {
 		return ""
 	}
 	return "all records are lost in " + humanize.FirstFew(names, maxNamed) + ", of which no copy remains in service"
+}
+
+func (l *Loss) describeMissingHistory() string {
+	var names []string
+	var offsets int64
+	for i := range l.Partitions {
+		if p := &l.Partitions[i]; len(p.MissingHistory) > 0 {
+			names = append(names, fmt.Sprintf("%s-%d", shorten(nameTopic(p.Topic), Width/2), p.Partition))
+			offsets += p.MissingHistory.Len()
+		}
+	}
+	if offsets == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the store lacks the history of %s in %s, which may be lost too; put its objects back, or run "+
+		"%s after the recovery", countRecords(offsets), humanize.FirstFew(names, maxNamed),
+		advice.Command("archive check").Quoted())
 }
 
 // describeCause says why records cannot be counted. It names the most frequent cause.

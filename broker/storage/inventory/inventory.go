@@ -94,7 +94,8 @@ type Position struct {
 // its end is a witness. The zero value is that of a partition without history.
 type History struct {
 	Start, End int64
-	IsUnread   bool // an operator does without the archive, so it is only a witness
+	IsUnread   bool    // an operator does without the archive, so it is only a witness
+	Missing    Offsets // those whose packs the store lacks
 }
 
 // Stock is everything that is known about one partition.

@@ -124,7 +124,9 @@ func (s *Survey) replayFills(fills map[ident.TopicPartition][]*holeFill, readOnl
 	for _, list := range fills {
 		for _, h := range list {
 			h.readOnly = readOnly
-			h.base, h.pos, h.next = h.Segment, h.From, h.First
+			h.base = h.Segment
+			h.pos = h.From
+			h.next = h.First
 		}
 	}
 	err := s.rereadWAL(func(f *wal.Frame, _ int64) error {
@@ -161,7 +163,8 @@ func (h *holeFill) applyFrame(f *wal.Frame) error {
 		h.isForeign = h.isForeign || f.Type.IsBatch()
 	case f.Type == wal.Rolled && f.First > h.base:
 		err := h.finishSegment()
-		h.base, h.pos = f.First, 0
+		h.base = f.First
+		h.pos = 0
 		return err
 	case f.Type == wal.Gap:
 		return h.advanceTo(f.Last + 1)

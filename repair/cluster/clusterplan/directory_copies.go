@@ -69,6 +69,8 @@ type lack struct {
 type offer struct {
 	heldCopy
 	Keep int64 `json:"keep"` // see refill.Offer
+
+	MissingHistory inventory.Offsets `json:"missing_history,omitempty"`
 }
 
 // openStore returns the store of the node's archive, or nil if its settings name none.
@@ -115,6 +117,10 @@ func (d *directory) findOffers(ctx context.Context, r *request, resp *response) 
 			continue
 		}
 		if err := resp.Offers[i].read(source, &r.Lacks[i]); err != nil {
+			return err
+		}
+		l := r.Lacks[i].Log
+		if resp.Offers[i].MissingHistory, err = refill.FindMissingHistory(ctx, a, l.ID, l.History); err != nil {
 			return err
 		}
 	}

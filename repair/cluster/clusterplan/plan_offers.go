@@ -195,6 +195,7 @@ func (s *stock) addOffer(o *offer) {
 	// The plan never states less than the repair of the files loses.
 	o.Holes = append(o.Holes, s.discarded...)
 	s.Copies = append(s.Copies, o.Copy)
+	s.History.Missing = o.MissingHistory
 	s.state = s.state.continueWith(o.State)
 }
 

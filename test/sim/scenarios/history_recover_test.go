@@ -45,11 +45,15 @@ func TestForgottenHistoryResetsNoConsumer(t *testing.T) {
 		in.isOffline = true
 		_, apply := in.plan(in.recoverLine())
 		in.w.Must(in.typeIn(apply).Err())
+		in.w.SetStore(world.StoreFailing)
 		in.Start()
-		time.Sleep(30 * time.Second)
-		starts, err := kadm.NewClient(in.Client()).ListStartOffsets(world.Within(time.Minute), "events")
-		if err = errors.Join(err, starts.Error()); !errors.Is(err, kerr.KafkaStorageError) {
-			in.w.Errorf("the start is %v (%v)", starts, err)
+		for range 2 {
+			time.Sleep(30 * time.Second)
+			starts, err := kadm.NewClient(in.Client()).ListStartOffsets(world.Within(time.Minute), "events")
+			if err = errors.Join(err, starts.Error()); !kerr.IsRetriable(err) {
+				in.w.Errorf("the start is %v (%v)", starts, err)
+			}
+			in.w.SetStore(world.StoreUp)
 		}
 		in.expectValues("orders --partition 0 --count 1", "orders-value-0")
 		in.MustRun("archive take-over --apply")
@@ -157,4 +161,53 @@ func TestPendingDownloadIsNotTheEnd(t *testing.T) {
 			return checkContains(in.MustRun("group describe reader -o json"), `"first_unread_offset":1`)
 		})
 	})
+}
+
+func TestPlansNameMissingHistory(t *testing.T) {
+	runWithHistory(t, func(in *incident) {
+		in.crashAndRemove("wal")
+		for _, name := range in.w.ArchiveDisk().Files() {
+			if strings.Contains(name, "/history/") {
+				in.w.Must(in.w.ArchiveDisk().Remove(name))
+			}
+		}
+		in.isOffline = true
+		text, _ := in.plan(in.recoverLine() + in.archiveFlag())
+		in.w.Must(checkContains(text, "lacks the history of 7 records in events-0"))
+		r := in.w.Exec(world.Command{Line: "archive rehearse --plan " + world.ArchiveDir})
+		in.w.Must(checkContains(r.Output(), "events-0 (0 to 6)"))
+	})
+}
+
+// The files of a replica whose records are all in the history show no leader epoch.
+func TestEpochsContinueAfterHistory(t *testing.T) {
+	for _, flag := range []string{" --archive " + world.ArchiveDir, " --without-archive"} {
+		t.Run(strings.Fields(flag)[0], func(t *testing.T) {
+			t.Parallel()
+			clitest.Run(t, 1, func(w *world.World) {
+				in := newIncident(w, 1, archiveSetting, promptCheckpoints)
+				in.MustRun("topic create events --partitions 1")
+				for range 4 {
+					in.Stop()
+					in.Start()
+					in.AwaitHealthy()
+				}
+				in.MustRun("produce events old")
+				in.MustRun("config set topic events --yes " + tierAtOnce)
+				time.Sleep(time.Minute)
+				in.crashAndRemove("raft", "wal")
+				in.isOffline = true
+				_, apply := in.plan(in.recoverLine() + flag)
+				w.Must(in.typeIn(apply).Err())
+				in.Start()
+				time.Sleep(30 * time.Second)
+				in.MustRun("archive take-over --apply")
+				in.MustRun("produce events new")
+				in.MustRun("archive status --wait 1m")
+				in.Stop()
+				in.restoreFrom(world.ArchiveDir, "")
+				in.expectValues("events", "old new")
+			})
+		})
+	}
 }
