@@ -6,10 +6,12 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
+	"chronik.dev/chronik/broker/archive/store"
 )
 
 const (
@@ -24,6 +26,9 @@ const (
 	// unreadGrace is how long a block is safe from eviction while its consumer does not return for it. Without that,
 	// many consumers would evict each other's blocks, and none would advance.
 	unreadGrace = 10 * time.Second
+	// readAheadGrace is the same for a block that no consumer has asked for yet. It is short, because the blocks ahead
+	// of a consumer that has stopped keep the others from reading ahead.
+	readAheadGrace = time.Second
 	// maxIdle is how long an entry stays without a request.
 	maxIdle = 5 * time.Minute
 	// retryPause is how long the error of a download is returned before the next attempt.
@@ -47,6 +52,7 @@ type cacheKey struct {
 type content struct {
 	rows  []*archivepb.Row
 	block archive.Block
+	entry *entry
 }
 
 // download describes how to get the content of a key.
@@ -62,15 +68,22 @@ type entry struct {
 	content
 	err     error
 	element *list.Element // in cache.order; nil while the entry is queued
+	buffer  []byte        // holds the block, if it can be reused
+	readers atomic.Int32
 
 	began, ended, used time.Time
 	// isWanted means that a consumer has yet to get all of the content, or the error.
 	isWanted   bool
 	wasAwaited bool // a consumer asked for it before it had arrived
+	isDemanded bool // a consumer has asked for it
 }
 
 func (e *entry) isPinned(now time.Time) bool {
-	return e.ended.IsZero() || (e.isWanted && e.err == nil && now.Sub(e.used) < unreadGrace)
+	grace := readAheadGrace
+	if e.isDemanded {
+		grace = unreadGrace
+	}
+	return e.ended.IsZero() || (e.isWanted && e.err == nil && now.Sub(e.used) < grace)
 }
 
 // cache runs downloads in the order of their requests, and keeps their results.
@@ -84,6 +97,7 @@ type cache struct {
 	queue   []*entry  // wait for room
 	bytes   int64
 	running int
+	spare   [][]byte
 }
 
 // get returns the content of a download, or begins it. isReady is false while it runs.
@@ -101,6 +115,7 @@ func (c *cache) get(d download) (_ content, isReady bool, err error) {
 	if e == nil {
 		e = c.enqueueLocked(d)
 	}
+	e.isDemanded = true
 	c.touchLocked(e)
 	c.startQueuedLocked()
 	if e.ended.IsZero() {
@@ -113,16 +128,17 @@ func (c *cache) get(d download) (_ content, isReady bool, err error) {
 	if e.err != nil || d.key.offset == tableOffset {
 		e.isWanted = false
 	}
+	e.readers.Add(1)
 	return e.content, e.err == nil, e.err
 }
 
-// prefetch begins a download if that delays no other. hasRoom is false if it has not begun.
+// prefetch begins a download if that delays no other. It returns only tables. hasRoom is false if it has not begun.
 func (c *cache) prefetch(d download) (_ content, hasRoom bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e := c.entries[d.key]; e != nil {
 		c.touchLocked(e)
-		return e.content, e.err == nil
+		return content{rows: e.rows}, e.err == nil
 	}
 	if len(c.queue) > 0 || c.running >= maxDownloads/2 || c.pinnedBytesLocked()+d.size > readAheadBytes {
 		return content{}, false
@@ -203,14 +219,17 @@ func (c *cache) removeLocked(e *entry) {
 	delete(c.entries, e.key)
 	c.order.Remove(e.element)
 	c.bytes -= e.size
+	c.recycleLocked(e)
 }
 
 func (c *cache) load(e *entry) {
 	ctx, cancel := context.WithTimeout(c.ctx, downloadTimeout)
 	defer cancel()
-	result, err := e.run(ctx)
+	result, err := e.run(store.WithAllocator(ctx, func(size int) []byte { return c.allocate(e, size) }))
+	result.entry = e
 	c.mu.Lock()
-	e.content, e.err = result, err
+	e.content = result
+	e.err = err
 	e.ended = time.Now()
 	e.used = e.ended
 	c.running--
@@ -231,6 +250,7 @@ func (c *cache) expire() {
 			c.removeLocked(e)
 		}
 	}
+	c.spare = nil
 	c.queue = slices.DeleteFunc(c.queue, func(e *entry) bool { return c.entries[e.key] == nil })
 	c.startQueuedLocked()
 }

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/archive/store"
 )
 
 // More consumers than blocks fit into the cache each get their block with one download, also if some never return.
@@ -44,6 +47,52 @@ func TestCacheIsBoundedAndFair(t *testing.T) {
 			if count != 1 || c.bytes != 0 {
 				t.Fatalf("block %d was downloaded %d times, and the idle cache has %d bytes", i, count, c.bytes)
 			}
+		}
+	})
+}
+
+// numberedBlock returns the download of a block that begins with its number.
+func numberedBlock(number byte) download {
+	d := download{key: cacheKey{"pack", int64(number)}, size: archive.HistoryBlock, done: func() {}}
+	d.run = func(ctx context.Context) (content, error) {
+		data := store.Allocate(ctx, archive.HistoryBlock)
+		data[0] = number
+		return content{block: archive.Block{Batches: data}}, nil
+	}
+	return d
+}
+
+func TestOnlyReleasedMemoryIsReused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cache{ctx: t.Context(), entries: map[cacheKey]*entry{}}
+		var blocks [][]byte
+		for i := range byte(100) {
+			d := numberedBlock(i)
+			_, _, _ = c.get(d)
+			synctest.Wait()
+			got, _, _ := c.get(d)
+			c.finish(d.key)
+			blocks = append(blocks, got.block.Batches)
+			if i > 0 {
+				got.release()
+			}
+		}
+		if blocks[0][0] != 0 || blocks[1][0] == 1 {
+			t.Errorf("the memory in use has block %d, and the released one block %d", blocks[0][0], blocks[1][0])
+		}
+	})
+}
+
+func TestStoppedConsumerLetsOthersReadAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cache{ctx: t.Context(), entries: map[cacheKey]*entry{}}
+		for i := range byte(40) {
+			c.prefetch(numberedBlock(i))
+		}
+		_, hadRoom := c.prefetch(numberedBlock(40))
+		time.Sleep(2 * time.Second)
+		if _, hasRoom := c.prefetch(numberedBlock(40)); hadRoom || !hasRoom {
+			t.Errorf("room at first: %v, and later: %v", hadRoom, hasRoom)
 		}
 	})
 }

@@ -127,6 +127,7 @@ func (l Log) readRemote(request partition.ReadRequest) (Records, error) {
 	if err != nil || request.Offset >= request.UpTo {
 		return Records{}, err
 	}
+	defer c.release()
 	b := c.block.Clip(archive.Range{First: request.Offset, End: min(at.end(), request.UpTo)})
 	if len(b.Batches) == 0 {
 		// Compaction has removed the records, or an operator has accepted their loss. Consumers skip an empty batch.

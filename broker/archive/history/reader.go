@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// maxReadAhead is how many blocks are downloaded ahead of one consumer. Each wait adds readAheadStep.
+	// maxReadAhead is how many blocks are downloaded ahead of all consumers together, who get equal shares. Each wait
+	// of a consumer adds readAheadStep.
 	maxReadAhead  = 30
 	readAheadStep = 6
 	// maxStreaks limits the consumers whose reading ahead is remembered.
@@ -46,8 +47,8 @@ type Reader struct {
 	failedReads atomic.Uint64
 
 	mu sync.Mutex
-	// streaks has the offsets at which consumers continue, and how often each has waited for a block.
-	streaks  map[streak]int
+	// streaks has the offsets at which consumers continue.
+	streaks  map[streak]pace
 	failure  error
 	failedAt time.Time
 }
@@ -57,9 +58,14 @@ type streak struct {
 	next int64
 }
 
+type pace struct {
+	waits    int // how often the consumer has waited for a block
+	finished time.Time
+}
+
 // NewReader returns a Reader whose downloads end with ctx.
 func NewReader(ctx context.Context, o Options) *Reader {
-	return &Reader{Options: o, cache: cache{ctx: ctx, entries: map[cacheKey]*entry{}}, streaks: map[streak]int{}}
+	return &Reader{Options: o, cache: cache{ctx: ctx, entries: map[cacheKey]*entry{}}, streaks: map[streak]pace{}}
 }
 
 // Run frees unused memory until the Reader's context ends, and then waits for the downloads.
@@ -208,7 +214,7 @@ func (r *Reader) extendStreak(at location, hasWaited bool) (blocks int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	previous := streak{at.index.ID, max(at.rows[0].First, at.pack.First)}
-	count := r.streaks[previous]
+	count := r.streaks[previous].waits
 	delete(r.streaks, previous)
 	if len(r.streaks) >= maxStreaks {
 		clear(r.streaks)
@@ -216,8 +222,16 @@ func (r *Reader) extendStreak(at location, hasWaited bool) (blocks int) {
 	if hasWaited {
 		count++
 	}
-	r.streaks[streak{at.index.ID, at.end()}] = count
-	return min(readAheadStep*max(count-1, 0), maxReadAhead)
+	now, active := time.Now(), 1
+	for key, other := range r.streaks {
+		if idle := now.Sub(other.finished); idle > downloadTimeout {
+			delete(r.streaks, key)
+		} else if idle < readAheadGrace && other.waits > 1 {
+			active++
+		}
+	}
+	r.streaks[streak{at.index.ID, at.end()}] = pace{count, now}
+	return min(readAheadStep*max(count-1, 0), max(maxReadAhead/active, 1))
 }
 
 func idOf(l *partition.Log) ident.TopicPartition {

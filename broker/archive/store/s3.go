@@ -86,7 +86,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, length int64) (data [
 		if info.Size < 0 {
 			data, err = io.ReadAll(io.LimitReader(body, maxObjectSize))
 		} else {
-			data = make([]byte, info.Size)
+			data = Allocate(ctx, int(info.Size))
 			_, err = io.ReadFull(body, data)
 		}
 		// A server that ignores the range sends the whole object.

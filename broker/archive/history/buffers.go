@@ -1,0 +1,48 @@
+package history
+
+import (
+	"slices"
+
+	"chronik.dev/chronik/broker/archive"
+)
+
+// A download reuses the memory of an evicted block. A consumer that catches up would otherwise cause about ten garbage
+// collections a second, which delay all other requests.
+
+const (
+	// A buffer has room for a full block, and for the rest of the encrypted chunks at both ends.
+	bufferSize      = archive.HistoryBlock + 132<<10
+	minBufferUse    = archive.HistoryBlock * 3 / 4
+	maxSpareBuffers = 8
+)
+
+// allocate returns the memory for the download of an entry.
+func (c *cache) allocate(e *entry, size int) []byte {
+	if size < minBufferUse || size > bufferSize || e.key.offset == tableOffset {
+		return make([]byte, size)
+	}
+	if e.buffer = c.takeSpare(); e.buffer == nil {
+		e.buffer = make([]byte, bufferSize)
+	}
+	return e.buffer[:size]
+}
+
+func (c *cache) takeSpare() (buffer []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := len(c.spare); n > 0 {
+		buffer = c.spare[n-1]
+		c.spare = slices.Delete(c.spare, n-1, n)
+	}
+	return buffer
+}
+
+// recycleLocked keeps the buffer of a removed entry, unless a caller of get may still be reading it.
+func (c *cache) recycleLocked(e *entry) {
+	if e.buffer != nil && e.readers.Load() == 0 && len(c.spare) < maxSpareBuffers {
+		c.spare = append(c.spare, e.buffer)
+	}
+}
+
+// release ends the use of a content that get has returned. Without it, the memory is left to the garbage collector.
+func (c content) release() { c.entry.readers.Add(-1) }
