@@ -89,7 +89,7 @@ func (s *simulation) untier(t *topic, _ arguments) {
 
 // undeleteRecords allows deleted records to return. Only undoMistake knows which of them must.
 func (s *simulation) undeleteRecords(t *topic, _ arguments) {
-	if s.change(t.home, "undelete records %s --apply", t.name) != discarded && !t.isCompacted {
+	if s.change(t.home, "undelete records %s --apply --wait 1m", t.name) != discarded && !t.isCompacted {
 		t.goneBefore = 0
 		t.mayHaveHistory = true
 	}

@@ -150,7 +150,7 @@ func (s *simulation) makeHealthy(c *site) {
 			c.endCarelessness()
 			r = c.Run("cluster status")
 			if c.mayTakeOverArchive && strings.Contains(r.Stdout, "chronik archive take-over") {
-				c.mayTakeOverArchive = s.change(c, "archive take-over --apply") != committed
+				c.mayTakeOverArchive = s.takeArchiveOver(c) != committed
 			}
 			if i := slices.IndexFunc(c.Machines, func(m *world.Machine) bool { return !m.IsReady() }); i >= 0 {
 				m := c.Machines[i]
@@ -191,4 +191,13 @@ func (s *simulation) makeHealthy(c *site) {
 		}
 	}
 	s.failf("the advice does not lead to a healthy cluster: %v", err)
+}
+
+// takeArchiveOver also gives up the history that another copy of the cluster has written. That excuses no record.
+func (s *simulation) takeArchiveOver(c *site) outcome {
+	r := s.runChange(c, "archive take-over --apply")
+	if next := advisedCommands(r); r.Code == exitRefused && len(next) > 0 && !strings.Contains(r.Stderr, "missing") {
+		r = s.exec(world.Command{Line: next[0]})
+	}
+	return outcomeOf(r)
 }
