@@ -5,10 +5,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -20,7 +19,6 @@ import (
 
 	"chronik.dev/chronik/bench/internal/rig"
 	"chronik.dev/chronik/internal/tick"
-	"chronik.dev/chronik/test/fakes3"
 	"chronik.dev/chronik/test/harness/node"
 )
 
@@ -31,6 +29,7 @@ type historyBenchmark struct {
 	cluster *node.Cluster
 	client  *kgo.Client
 	records int // of 1 KiB each
+	rate    int // records a second, or 0
 	liveID  [16]byte
 }
 
@@ -48,22 +47,26 @@ func RunHistory(args []string) (err error) {
 	rounds := flags.Int("rounds", 8, "rounds of both reads")
 	latency := flags.Duration("latency", 30*time.Millisecond, "delay of each request to the store")
 	encrypt := flags.Bool("encrypt", false, "encrypt the archive")
+	rate := flags.Int("rate", 0, "limit of the consumer in MiB/s, as a network would impose it; 0 is none")
 	port := flags.Int("port", 19092, "first of the nine ports of the nodes")
 	rig.Parse(flags, args)
+	if os.Getenv(storeVariable) != "" {
+		return serveSlowStore(*latency)
+	}
 	if *mib < 8*localMiB || *rounds < 2 {
 		return fmt.Errorf("--mib must be at least %d, and --rounds at least 2", 8*localMiB)
 	}
-	b := &historyBenchmark{records: *mib << 10}
+	debug.SetGCPercent(1000) // otherwise the consumer's garbage collection limits both reads
+	b := &historyBenchmark{records: *mib << 10, rate: *rate << 10}
 	if b.Rig, err = rig.New(*bin); err != nil {
 		return err
 	}
 	defer b.Close()
-	bucket := fakes3.New(1000)
-	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(*latency)
-		bucket.ServeHTTP(w, r)
-	}))
-	defer store.Close()
+	endpoint, stopStore, err := startSlowStore(*latency)
+	if err != nil {
+		return err
+	}
+	defer stopStore()
 	if b.cluster, err = node.NewCluster(b.Chronik, b.Path("cluster"), 3, *port); err != nil {
 		return err
 	}
@@ -72,7 +75,7 @@ func RunHistory(args []string) (err error) {
 		return err
 	}
 	defer b.client.Close()
-	if err := b.start(store.URL, *encrypt); err != nil {
+	if err := b.start(endpoint, *encrypt); err != nil {
 		return err
 	}
 	if err := b.fillTopics(); err != nil {
@@ -230,7 +233,11 @@ func (b *historyBenchmark) consume(topic string) error {
 	ctx, cancel := context.WithTimeout(b.Context(), historyTimeout)
 	defer cancel()
 	for count := 0; count < b.records && err == nil; {
+		began := time.Now()
 		fetches := client.PollFetches(ctx)
+		if b.rate > 0 {
+			time.Sleep(time.Duration(fetches.NumRecords())*time.Second/time.Duration(b.rate) - time.Since(began))
+		}
 		count += fetches.NumRecords()
 		err = fetches.Err()
 	}

@@ -78,7 +78,8 @@ func (b *Bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// The lock is released meanwhile, so that downloads run concurrently.
 		b.mu.Unlock()
 		defer b.mu.Lock()
-		http.ServeContent(w, r, "", o.Modified, bytes.NewReader(o.Data))
+		content := bytes.NewReader(o.Data)
+		http.ServeContent(rangeWriter{w, o.Data, content}, r, "", o.Modified, content)
 	}
 }
 
@@ -110,4 +111,20 @@ func (b *Bucket) listLocked(w io.Writer, prefix, after string) {
 		}
 	}
 	fmt.Fprint(w, "</ListBucketResult>")
+}
+
+// rangeWriter sends a range of an object with one write, so that benchmarks do not measure this server's copies.
+type rangeWriter struct {
+	http.ResponseWriter
+	data    []byte
+	content *bytes.Reader
+}
+
+func (w rangeWriter) ReadFrom(source io.Reader) (int64, error) {
+	part, isPart := source.(*io.LimitedReader)
+	if !isPart || part.R != io.Reader(w.content) {
+		return io.Copy(w.ResponseWriter, source)
+	}
+	n, err := w.Write(w.data[len(w.data)-w.content.Len():][:part.N])
+	return int64(n), err
 }
