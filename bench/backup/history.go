@@ -48,6 +48,7 @@ func RunHistory(args []string) (err error) {
 	latency := flags.Duration("latency", 30*time.Millisecond, "delay of each request to the store")
 	encrypt := flags.Bool("encrypt", false, "encrypt the archive")
 	rate := flags.Int("rate", 0, "limit of the consumer in MiB/s, as a network would impose it; 0 is none")
+	catalog := flags.Bool("catalog", false, "instead, measure what a catalog with 10 TiB of history adds to a restore")
 	port := flags.Int("port", 19092, "first of the nine ports of the nodes")
 	rig.Parse(flags, args)
 	if os.Getenv(storeVariable) != "" {
@@ -62,6 +63,10 @@ func RunHistory(args []string) (err error) {
 		return err
 	}
 	defer b.Close()
+	if *catalog {
+		single := &refillBenchmark{benchmark: &benchmark{Rig: b.Rig}, listen: fmt.Sprint("127.0.0.1:", *port)}
+		return single.compareRestores()
+	}
 	endpoint, stopStore, err := startSlowStore(*latency)
 	if err != nil {
 		return err
