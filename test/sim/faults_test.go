@@ -187,6 +187,7 @@ func (s *simulation) corruptFile(m *world.Machine, a arguments) {
 		topicID, _ := logdir.ReadTopicID(m.Disk(), path.Dir(name)) // a full disk may have left it unwritten
 		s.followDoctor(m)
 		s.acceptLossOfRepair(m, damage, archived.of(topicID, damage.Partition))
+		s.flipped = append(s.flipped, damage)
 	}
 }
 

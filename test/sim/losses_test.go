@@ -61,6 +61,11 @@ func (s *simulation) readNewLosses(m *world.Machine) (losses []statedLoss) {
 func (s *simulation) acceptLossOfRepair(m *world.Machine, damage offsetRange, archived *partitionRemains) {
 	for _, loss := range s.readNewLosses(m) {
 		isDamaged := damage.contains(loss.offsetRange)
+		// A plan repeats earlier damage that the node has yet to repair. That excuses nothing more.
+		isRepeated := slices.ContainsFunc(s.flipped, func(o offsetRange) bool { return o.contains(loss.offsetRange) })
+		if !isDamaged && isRepeated {
+			continue
+		}
 		// The plan also truncates the end of the WAL after a crash. That excuses no acknowledged record.
 		if !isDamaged && loss.Acknowledged != "yes" && loss.First <= loss.Last {
 			continue
