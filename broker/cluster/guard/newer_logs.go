@@ -61,7 +61,8 @@ func (g *Directory) listPeerLogsLocked() (logs []peerLog) {
 	}
 	for _, c := range g.PeerServer.Callers.List() {
 		// The member ID shows that the caller belongs to this cluster, and that no recovery has dropped it.
-		if id, isMember := g.meta.NodeOfMember(c.Member); isMember && c.Commit > 0 && time.Since(c.Time) <= commitLifetime {
+		id, isMember := g.meta.NodeOfMember(c.Member)
+		if isMember && c.Commit > 0 && time.Since(c.Time) <= commitLifetime {
 			logs = append(logs, peerLog{nodeID: id, applied: c.Commit})
 		}
 	}

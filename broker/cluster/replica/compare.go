@@ -149,8 +149,8 @@ func (c *comparison) anyInISR(holds func(*Summary) bool) bool {
 	})
 }
 
-// knowsOfLostRecords reports whether a damaged replica remembers a high watermark above the end of this log. The disk of
-// this node, or of the one that has handed the leadership over, has then gone back in time.
+// knowsOfLostRecords reports whether a damaged replica remembers a high watermark above the end of this log. The disk
+// of this node, or of the one that has handed the leadership over, has then gone back in time.
 func (c *comparison) knowsOfLostRecords() bool {
 	return !c.trusted && slices.ContainsFunc(c.Others, func(o Summary) bool {
 		return o.Offline && c.isEligible(&o) && o.HighWatermark > max(c.Own.End, o.End)
