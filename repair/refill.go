@@ -341,8 +341,8 @@ func (d *Draft) recordRemovals(isTruncation bool) error {
 	if err := d.checkLossAboveHistory(); err != nil {
 		return err
 	}
-	if !d.hasSources() {
-		return nil
+	if isTruncation && !d.hasSources() {
+		return nil // only removed records can also return from the WAL
 	}
 	image, marks := d.readImage(), datadir.ReadRefills(d.FS, d.Dir)
 	for _, l := range d.plan.Loss {

@@ -7,8 +7,8 @@ import (
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/broker/storage/salvage"
-	"chronik.dev/chronik/broker/storage/segment"
 )
 
 // Offer is what the sources have for one log. It is not safe for concurrent use.
@@ -75,7 +75,7 @@ func (o *Offer) filterPiece(piece salvage.Piece, offset int64) (salvage.Piece, e
 		case len(o.removals) == 0:
 			out.Batches = piece.Batches[:len(out.Batches)+len(raw)]
 		default:
-			raw, err = o.removeRecords(h, raw)
+			raw, err = rebuild.ApplyRemovals(o.removals, h, raw)
 			out.Batches = append(out.Batches, raw...)
 		}
 		return err
@@ -84,24 +84,6 @@ func (o *Offer) filterPiece(piece salvage.Piece, offset int64) (salvage.Piece, e
 		return salvage.Piece{End: piece.End, Missing: true}, err
 	}
 	return out, err
-}
-
-func (o *Offer) removeRecords(h batch.Header, raw []byte) (_ []byte, err error) {
-	for _, r := range o.removals {
-		if r.IsTruncation || h.LeaderEpoch > r.Epoch || h.LastOffset() < r.First || h.BaseOffset > r.Last {
-			continue
-		}
-		// A batch that loses all records is not decoded, because undecodable records are a reason to remove them.
-		if r.First <= h.BaseOffset && h.LastOffset() <= r.Last {
-			raw = batch.WithoutRecords(raw)
-		}
-		stays := func(record batch.Record) bool { return record.Offset < r.First || record.Offset > r.Last }
-		raw, _, err = batch.Filter(raw, segment.MaxBatch, stays)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return raw, nil
 }
 
 // Coverage says what the sources have of a range of offsets.

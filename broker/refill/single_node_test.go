@@ -313,3 +313,26 @@ func TestCompactedHoleRevivesNoValue(t *testing.T) {
 		f.expectDurably("0:gone=1 1:a=1 2:b=1 3:gone 4:c=1 5:d=1")
 	})
 }
+
+// Without a checkpoint, a repair replays all frames that the WAL still has.
+func TestRemovedRecordDoesNotReturnFromWAL(t *testing.T) {
+	t.Parallel()
+	for name, lost := range map[string]string{"checkpoint": "", "segment": secondSegment, "directory": "topics/t-0"} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, "segment.ms=1000", func(f *fixture) {
+				for _, records := range []string{"a=1", "b=1 c=1", "d=1"} {
+					f.write(records)
+					time.Sleep(2 * time.Second)
+				}
+				f.stop()
+				f.change(func(d *repair.Draft) error { return repair.RemoveRecords(d, "t", 0, 1, 1) })
+				for file := range strings.FieldsSeq("wal/checkpoint.0 wal/checkpoint.1 " + lost) {
+					f.remove(file)
+				}
+				f.change(repair.PlanRepair)
+				f.start()
+				f.expectDurably("0:a=1 2:c=1 3:d=1")
+			})
+		})
+	}
+}

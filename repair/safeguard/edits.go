@@ -152,9 +152,15 @@ func (c *checker) findRemaining(l *Log, edits []Edit) (remaining offsetSet, err 
 // checkFrames checks that the records in the WAL stay there, or reach the files of their partitions. emptied has, by
 // directory, the offsets at which the edits write batches without records.
 func (c *checker) checkFrames(emptied map[string]offsetSet) error {
+	marks := datadir.ReadRefills(c.FS, c.Dir)
 	for key, p := range c.before.node(c.Dir).partitions {
 		l := &Log{DataDir: c.Dir, Topic: p.topic, Partition: key.Partition, TopicID: key.TopicID}
 		removed := slices.Clone(p.inFrames).Minus(p.deleted()).Minus(c.statedLoss(l))
+		for _, r := range marks[key].Removals {
+			if !r.IsTruncation {
+				removed = removed.Minus(offsetRange(r.First, r.Last)) // an earlier plan has stated them
+			}
+		}
 		if len(removed) == 0 {
 			continue
 		}

@@ -5,10 +5,13 @@ import (
 	"path/filepath"
 	"slices"
 
+	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -58,6 +61,9 @@ func (l *location) readWAL(synced wal.LSN, visit func(*inspector.Group) error) (
 // Without that check, frames that the disk fails to return this time would be mistaken for records that were never
 // acknowledged.
 func (s *Survey) rereadWAL(visit func(*wal.Frame, int64) error) error {
+	if s.File == nil {
+		visit = withoutRemovedRecords(datadir.ReadRefills(s.fs, s.dir), visit)
+	}
 	inv, err := s.readWAL(s.Checkpoint.Synced(), func(g *inspector.Group) error {
 		for i := range g.Frames {
 			if err := visit(&g.Frames[i], g.Head.Time); err != nil {
@@ -87,4 +93,25 @@ func (s *Survey) rereadWAL(visit func(*wal.Frame, int64) error) error {
 			s.dir, ErrUnreadable, first.Last, len(first.Findings), inv.Last, len(inv.Findings))
 	}
 	return nil
+}
+
+// withoutRemovedRecords hides the records that an operator has removed from the visitor of a WAL. Their frames precede
+// the checkpoint, so they are replayed only if that is lost.
+func withoutRemovedRecords(marks datadir.Refills, visit func(*wal.Frame, int64) error) func(*wal.Frame, int64) error {
+	return func(f *wal.Frame, now int64) error {
+		removals := marks[ident.TopicPartition{TopicID: f.ID, Partition: f.Partition}].Removals
+		if f.Type != wal.Batch || len(removals) == 0 {
+			return visit(f, now)
+		}
+		h, err := batch.Parse(f.Payload)
+		if err != nil {
+			return visit(f, now) // the visitor reports it
+		}
+		edited := *f
+		edited.HasSum = false
+		if edited.Payload, err = rebuild.ApplyRemovals(removals, h, f.Payload); err != nil {
+			return err
+		}
+		return visit(&edited, now)
+	}
 }
