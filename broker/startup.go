@@ -233,10 +233,11 @@ func (b *Broker) startReplication() {
 			i.Next = node.StatusCommand
 			b.incidents.Report(i)
 		},
-		WAL:       b.storage.WAL(),
-		Committed: b.watermarks.Load(),
-		Offline:   b.offline,
-		Refiller:  b.refiller,
+		WAL:          b.storage.WAL(),
+		Committed:    b.watermarks.Load(),
+		Offline:      b.offline,
+		Refiller:     b.refiller,
+		IsRolledBack: b.guard.IsRolledBack,
 		MaxLag: func() time.Duration {
 			return time.Duration(b.Config().ReplicaLagTimeMaxMs()) * time.Millisecond
 		},

@@ -59,6 +59,8 @@ type Survey struct {
 	Waited    time.Duration // since this node was first elected without being able to lead
 	Timeout   time.Duration // the longest wait for absent replicas
 	Accepted  func(Obstacle) bool
+
+	IsRolledBack bool // the disk of this node is known to have gone back in time
 }
 
 // Action is what an elected replica does.
@@ -118,7 +120,7 @@ func Decide(a Assignment, s Survey) Decision {
 	case best == &c.Own && s.Own.End < s.Committed && !s.Accepted(MissingTail):
 		// No other log is better, but this one ends below an offset that is known to have been committed.
 		d.Obstacle = MissingTail
-	case best == &c.Own && c.knowsOfLostRecords() && !s.IsLossAccepted(a):
+	case best == &c.Own && (c.knowsOfLostRecords() || c.isRollbackUncovered()) && !s.IsLossAccepted(a):
 		d.Obstacle = MissingTail
 	case waits && (best == &c.Own || !slices.Contains(a.ISR, best.Node)):
 		// A successor from outside the ISR waits too. Once added to the ISR, it would count as a second member that
@@ -154,6 +156,22 @@ func (c *comparison) anyInISR(holds func(*Summary) bool) bool {
 func (c *comparison) knowsOfLostRecords() bool {
 	return !c.trusted && slices.ContainsFunc(c.Others, func(o Summary) bool {
 		return o.Offline && c.isEligible(&o) && o.HighWatermark > max(c.Own.End, o.End)
+	})
+}
+
+// isRollbackUncovered reports whether this log has gone back in time, and every other replica has lost data too.
+// Nothing then shows where the acknowledged records ended.
+func (c *comparison) isRollbackUncovered() bool {
+	// A recovery since the last record has stated the loss.
+	isStated := c.assignment.UncleanEpoch != 0 && c.Own.lastEpoch() < c.assignment.UncleanEpoch
+	if !c.IsRolledBack || !c.Own.Reported || c.Own.Offline || c.trusted || isStated || len(c.Absent) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(c.Others, func(o Summary) bool {
+		if o.Reported && !o.Current {
+			return o.Corrupt && !o.EndUnknown && o.Expected <= c.Own.End
+		}
+		return o.End > 0 || o.Legacy || c.Own.End == 0
 	})
 }
 

@@ -36,13 +36,15 @@ type comparisonCase struct {
 	waited  time.Duration
 	accept  Obstacle
 	want    string
+
+	isRolledBack bool
 }
 
 func (c comparisonCase) run(t *testing.T) {
 	a := Assignment{Leader: 1, LeaderEpoch: 9, Replicas: []int32{1, 2, 3}, ISR: c.isr, UncleanEpoch: c.unclean}
 	s := Survey{
 		Own: c.own, Others: c.others, Absent: []int32{2, 3}, Waited: c.waited, Timeout: 30 * time.Second,
-		Accepted: func(o Obstacle) bool { return o == c.accept },
+		Accepted: func(o Obstacle) bool { return o == c.accept }, IsRolledBack: c.isRolledBack,
 	}
 	for _, o := range c.others {
 		s.Absent = withoutNode(s.Absent, o.Node)
@@ -197,6 +199,23 @@ func TestRememberedHighWatermarkBlocksShorterLog(t *testing.T) {
 		{name: "another replica has the records", isr: isr1, own: short,
 			others: []Summary{emptied, logOf(3, 1, 101)}, want: "node 3"},
 	} {
+		c.run(t)
+	}
+}
+
+func TestRollbackOfAllReplicasNeedsConsent(t *testing.T) {
+	reported := func(s *Summary) { s.Reported = true }
+	restored := logOf(2, 1, 100).with(reported)
+	lossy := []Summary{restored, logOf(3)}
+	for _, c := range []comparisonCase{
+		{name: "restored and empty", others: lossy, want: "wait missing-tail"},
+		{name: "accepted", others: lossy, accept: MissingTail, want: "lead []"},
+		{name: "after a recovery", others: lossy, unclean: 5, want: "lead []"},
+		{name: "one is intact", others: []Summary{restored, logOf(3, 1, 100)}, want: "lead []"},
+	} {
+		c.isr = isr1
+		c.own = short.with(reported)
+		c.isRolledBack = true
 		c.run(t)
 	}
 }

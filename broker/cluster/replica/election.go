@@ -108,6 +108,7 @@ func (rl *replicatedLog) setVerificationTarget(s Session, others []Summary) {
 // Survey returns what is known about the other replicas of a partition. The caller fills in Own.
 func (m *Manager) Survey(id ident.TopicPartition, leaderEpoch int32, others []Summary) Survey {
 	s := Survey{Others: others, Timeout: m.opts.MaxLag()}
+	s.IsRolledBack = m.opts.IsRolledBack != nil && m.opts.IsRolledBack()
 	// Look the accepted losses up now, so that Decide does not take another lock while the partition's is held.
 	accepted := map[Obstacle]bool{}
 	for _, o := range []Obstacle{AbsentReplica, MissingTail} {

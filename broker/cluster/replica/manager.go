@@ -44,6 +44,7 @@ type Options struct {
 
 	Offline        OfflineLogs              // nil if no replica is ever offline
 	Refiller       Refiller                 // may be nil
+	IsRolledBack   func() bool              // see Survey; may be nil
 	OnVerified     func()                   // called when more logs pass IsVerified; may be nil
 	Incident       func(partition.Incident) // may be nil
 	OnLossAccepted func(Blocked)            // called when an operator overrides a blocked replica; may be nil
