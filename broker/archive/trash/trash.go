@@ -125,7 +125,7 @@ func (tr *Trash) Run() {
 func (tr *Trash) Round(now time.Time) error {
 	ctx, cancel := context.WithTimeout(tr.life.Draining(), node.ReconcileTimeout)
 	defer cancel()
-	if err := tr.freeDiskSpace(ctx); err != nil {
+	if err := errors.Join(tr.discardDamagedRestores(ctx), tr.freeDiskSpace(ctx)); err != nil {
 		return err
 	}
 	image := tr.meta.Image()
@@ -186,6 +186,20 @@ func trashPartitionLimit(image *metadata.Image) int {
 	return max(MinPartitions, image.PeakPartitions)
 }
 
+// discardDamagedRestores purges the unfinished restores whose last in-sync replica of a partition is offline on this
+// node. Nothing repairs such a topic, because it is not archived yet, and a new restore gets all of its records.
+func (tr *Trash) discardDamagedRestores(ctx context.Context) error {
+	for _, t := range tr.meta.Image().HiddenTopics {
+		for index := 0; index < len(t.Partitions) && t.Hidden.Restoring; index++ {
+			entry := tr.logs.Entry(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
+			if entry.State == node.LogOffline && slices.Equal(t.Partitions[index].ISR, []int32{tr.NodeID}) {
+				return tr.PurgeEarly(ctx, t, fmt.Sprintf("the files of partition %d are damaged", index))
+			}
+		}
+	}
+	return nil
+}
+
 // freeDiskSpace purges hidden topics with a replica on this node while its disk is low on space. Unfinished restores go
 // first, because the archive still has their records. The trash follows, oldest first. Nothing is purged while
 // tiered segments can make room.
@@ -233,7 +247,7 @@ func (tr *Trash) PurgeEarly(ctx context.Context, t *metadata.Topic, reason strin
 	}
 	if !t.InTrash() {
 		tr.Logger.Warn("the restore of a topic is discarded", "topic", t.Hidden.Name, "cause", reason,
-			"next", "free disk space, and run chronik topic restore again")
+			"next", "check the disk and its free space, and run chronik topic restore again")
 		return nil
 	}
 	if !tr.isIncidentDue(reason) {
