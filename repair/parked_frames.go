@@ -12,8 +12,8 @@ import (
 )
 
 // loadParkedFrames makes recovery replay the parked frames of offline partitions before the frames in the WAL. It
-// returns the files of parked frames by partition. These files are removed when their partition comes back online, so
-// an existing file is still needed even if the checkpoint that referred to it is lost.
+// returns the files of parked frames by partition. If the checkpoint is lost, nothing shows whether a resync has made
+// a file unnecessary, so it is replayed.
 func loadParkedFrames(o recovery.Options, s *recovery.Survey) (map[ident.TopicPartition][]recovery.ParkedFile, error) {
 	read := map[ident.TopicPartition][]recovery.ParkedFile{}
 	for k, h := range s.Partitions {

@@ -19,7 +19,9 @@ import (
 
 // ReplayOptions configure a Replay. They include what recovery has learned from a first pass over the WAL.
 type ReplayOptions struct {
-	ReadOnly bool // write nothing, but produce the same findings
+	// IsScanned means that the state comes from a scan of the files, which has found all batches intact.
+	IsScanned bool
+	ReadOnly  bool // write nothing, but produce the same findings
 	// TruncateTo is the lowest offset to which a Truncated frame after the checkpoint truncated the log, if that is
 	// before the checkpointed end. TruncateLSN is the LSN of that frame, or 0 if there is none. The files may already
 	// be truncated.

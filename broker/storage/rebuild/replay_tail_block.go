@@ -34,6 +34,17 @@ func (r *Replay) restoreTailBlock(f *wal.Frame) error {
 		// have taken their place.
 		return nil
 	}
+	if r.opts.IsScanned {
+		// The copy may have damage that a resync has since repaired, so it must not replace intact batches.
+		intact := r.baseSegment.Size - t.Pos
+		switch {
+		case t.Base < r.baseSegment.Base, t.Base == r.baseSegment.Base && intact >= int64(len(t.Bytes)):
+			return nil
+		case t.Base == r.baseSegment.Base && intact > 0:
+			t.Pos += intact
+			t.Bytes = t.Bytes[intact:]
+		}
+	}
 	// Only bytes that the WAL does not have as batches need restoring: the checkpointed ones, and bulk-written ones
 	// that no later truncation has removed.
 	limit := min(r.bulkWrittenEnd(t.Base), r.untruncatedSize(t.Base, f.LSN))

@@ -90,6 +90,7 @@ func (r *recoverer) startReplay(p *partitionRecovery, first wal.LSN) error {
 			OnBatch:  onBatch,
 			ReadOnly: r.readOnly, TruncateTo: truncation.To, TruncateLSN: truncation.LSN, Truncations: p.Truncated,
 			Replacements: p.Replaced, BulkFrames: p.BulkFrames,
+			IsScanned: r.File == nil && p.Adopted != nil && len(p.Adopted.Discarded) == 0,
 			Save: func(name, file string, offset, length int64) (string, error) {
 				return datadir.SaveEvidenceRange(r.fs, r.dir, name, file, offset, length)
 			},
