@@ -187,12 +187,12 @@ func (c *comparison) isEligible(o *Summary) bool {
 		slices.Contains(c.assignment.ISR, o.Node) || c.isDamagedSinceElection()
 }
 
-// isDamagedSinceElection reports whether this replica is offline, and no replica has been written since the unclean
-// election. A quorum recovery counts as one, and may elect a damaged member of the ISR. The other replicas may then
-// have the only copies of its records.
+// isDamagedSinceElection reports whether this replica is offline or has lost data, and no replica has been written
+// since the unclean election. A quorum recovery counts as one, and may leave a damaged member as the last in the ISR.
+// The other replicas may then have the only copies of its records.
 func (c *comparison) isDamagedSinceElection() bool {
 	isWritten := func(s Summary) bool { return s.lastEpoch() >= c.assignment.UncleanEpoch }
-	return c.Own.Offline && !isWritten(c.Own) && !slices.ContainsFunc(c.Others, isWritten)
+	return (c.Own.Offline || c.Own.Reported) && !isWritten(c.Own) && !slices.ContainsFunc(c.Others, isWritten)
 }
 
 // isBetter reports whether o should lead instead of the best replica so far.

@@ -219,3 +219,12 @@ func TestRollbackOfAllReplicasNeedsConsent(t *testing.T) {
 		c.run(t)
 	}
 }
+
+// The intact replica has started late after a quorum recovery, and has left the ISR meanwhile.
+func TestLateIntactReplicaLeadsAfterRecovery(t *testing.T) {
+	reported := func(s *Summary) { s.Reported = true }
+	comparisonCase{
+		name: "nothing was written", isr: isr1, own: short.with(reported), unclean: 5,
+		others: []Summary{logOf(2, 1, 105).with(reported), logOf(3, 1, 110)}, want: "node 3",
+	}.run(t)
+}
