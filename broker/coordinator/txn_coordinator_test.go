@@ -167,3 +167,28 @@ func TestTransactionFaults(t *testing.T) {
 		})
 	}
 }
+
+// Each failed completion reloads the partition, which then sends the markers again.
+func TestFailingCompletionDoesNotSpin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 100
+		var attempts atomic.Int32
+		store, m := newMemoryStore(), &fakePartitions{outcomes: map[txn.Producer]bool{}, t: t}
+		m.lose = func() bool {
+			store.mu.Lock()
+			defer store.mu.Unlock()
+			store.failing = attempts.Add(1) < limit
+			return false
+		}
+		c := startTxnCoordinator(store, m)
+		defer c.Close()
+		synctest.Wait()
+		p := initProducer(c, "id").Producer
+		addPartition(c, "id", p)
+		endTransaction(c, "id", p, true)
+		time.Sleep(time.Second)
+		if n := attempts.Load(); n < 2 || n >= limit {
+			t.Errorf("the markers were sent %d times in a second", n)
+		}
+	})
+}

@@ -299,6 +299,7 @@ func (s *txnShard) load(previous *txnShard) {
 	if previous != nil {
 		previous.stop()
 	}
+	isReload := previous != nil && previous.epoch == s.epoch
 	ids := map[string]*txnEntry{}
 	err := s.readBatches(func(h batch.Header, raw []byte) error {
 		if h.IsControl() {
@@ -319,7 +320,12 @@ func (s *txnShard) load(previous *txnShard) {
 		}
 		// The previous coordinator may have stopped before it had written all markers.
 		for _, t := range ids {
-			if t.IsPrepared() {
+			switch {
+			case !t.IsPrepared():
+			case isReload:
+				// The completion may fail again, and cause the next reload.
+				time.AfterFunc(markerRetryBackoff, func() { s.enqueue(func() { s.writeMarkers(t, t.Partitions) }) })
+			default:
 				s.writeMarkers(t, t.Partitions)
 			}
 		}
