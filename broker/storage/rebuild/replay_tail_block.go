@@ -34,16 +34,8 @@ func (r *Replay) restoreTailBlock(f *wal.Frame) error {
 		// have taken their place.
 		return nil
 	}
-	if r.opts.IsScanned {
-		// The copy may have damage that a resync has since repaired, so it must not replace intact batches.
-		intact := r.baseSegment.Size - t.Pos
-		switch {
-		case t.Base < r.baseSegment.Base, t.Base == r.baseSegment.Base && intact >= int64(len(t.Bytes)):
-			return nil
-		case t.Base == r.baseSegment.Base && intact > 0:
-			t.Pos += intact
-			t.Bytes = t.Bytes[intact:]
-		}
+	if t = r.withoutScannedBytes(t); len(t.Bytes) == 0 {
+		return nil
 	}
 	// Only bytes that the WAL does not have as batches need restoring: the checkpointed ones, and bulk-written ones
 	// that no later truncation has removed.
@@ -102,6 +94,21 @@ func (r *Replay) restoreTailBlock(f *wal.Frame) error {
 		return fmt.Errorf("replay %s: the last block of %s: %w", r.st.Dir, path, err)
 	}
 	return nil
+}
+
+// withoutScannedBytes returns the part of a tail block that no scan has found intact. The block may have damage that a
+// resync has since repaired in the file.
+func (r *Replay) withoutScannedBytes(t logstate.TailBlock) logstate.TailBlock {
+	if !r.opts.IsScanned || t.Base > r.baseSegment.Base {
+		return t
+	}
+	intact := int64(len(t.Bytes))
+	if t.Base == r.baseSegment.Base {
+		intact = min(intact, max(r.baseSegment.Size-t.Pos, 0))
+	}
+	t.Pos += intact
+	t.Bytes = t.Bytes[intact:]
+	return t
 }
 
 // acceptedEnd returns the position up to which the tail block of a bulk write holds batches of the log. The block is
