@@ -26,3 +26,21 @@ func TestTopicsFromDisksPreferKnownIndex(t *testing.T) {
 		}
 	}
 }
+
+func TestRevealedTopicIsNotRestoredAgain(t *testing.T) {
+	id := [16]byte{1}
+	restoring := &metadata.Topic{
+		Name: metadata.HiddenName("t", id), ID: id, Hidden: &metadata.Hidden{Restoring: true}, Feed: &metadata.Feed{},
+	}
+	image := &metadata.Image{TopicsByID: map[[16]byte]*metadata.Topic{id: restoring}}
+	for name, isFed := range map[string]bool{restoring.Name: true, "t": false} {
+		onDisk := []PartitionOnDisk{{Identity: logstate.Identity{Topic: name, ID: id}}}
+		topics, err := TopicsFromDisks(image, map[int32][]PartitionOnDisk{1: onDisk})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if feed := topics.All[0].Feed; (feed != nil) != isFed {
+			t.Errorf("the directory of %s leaves the feed %v", name, feed)
+		}
+	}
+}
