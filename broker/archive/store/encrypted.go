@@ -40,7 +40,7 @@ type encrypted struct {
 	keyFile    string
 	recipient  age.Recipient
 	identities []age.Identity
-	headers    headerCache
+	headers    *headerCache
 }
 
 // Encrypt returns a store that encrypts the objects of s. keyFile holds age identities, as age-keygen writes them. The
@@ -52,7 +52,7 @@ func Encrypt(s Store, keyFile string) (Store, error) {
 	}
 	const form = "each line must be a comment or a complete AGE-SECRET-KEY, as `chronik archive keygen` and " +
 		"age-keygen write it"
-	e := &encrypted{Store: s, keyFile: keyFile}
+	e := &encrypted{Store: s, keyFile: keyFile, headers: &headerCache{}}
 	for i, line := range strings.Split(text, "\n") {
 		// A key that was pasted from a password manager or a wiki can have visible and invisible spaces, and quotes.
 		line = strings.TrimFunc(line, func(r rune) bool {
