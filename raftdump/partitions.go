@@ -243,7 +243,6 @@ func topicOfPartition(image *metadata.Image, p PartitionOnDisk) (*metadata.Topic
 			t.Hidden = nil
 			// A restored topic gets its name only after it has been filled, so the restore must not begin again.
 			if t.Feed != nil && known.Hidden != nil {
-				t.FedBelow = max(t.FedBelow, t.Feed.Source.LeaderEpoch+1)
 				t.Feed = nil
 			}
 		}
