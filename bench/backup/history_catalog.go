@@ -54,10 +54,7 @@ func (b *refillBenchmark) compareRestores() error {
 
 // archiveTrimmedTopic archives a topic whose partitions have deleted all but their last records.
 func (b *refillBenchmark) archiveTrimmedTopic() error {
-	if err := os.Mkdir(b.Path("archive"), 0o755); err != nil {
-		return err
-	}
-	p, err := b.serve("data", b.archiveFlags())
+	p, err := b.serveWithNewArchive()
 	if err != nil {
 		return err
 	}

@@ -60,11 +60,15 @@ func (b *refillBenchmark) serve(dir string, flags []string) (*rig.Process, error
 	return p, p.AwaitReady()
 }
 
-func (b *refillBenchmark) fillArchive() error {
+func (b *refillBenchmark) serveWithNewArchive() (*rig.Process, error) {
 	if err := os.Mkdir(b.Path("archive"), 0o755); err != nil {
-		return err
+		return nil, err
 	}
-	p, err := b.serve("data", b.archiveFlags())
+	return b.serve("data", b.archiveFlags())
+}
+
+func (b *refillBenchmark) fillArchive() error {
+	p, err := b.serveWithNewArchive()
 	if err != nil {
 		return err
 	}
