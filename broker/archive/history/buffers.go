@@ -6,8 +6,8 @@ import (
 	"chronik.dev/chronik/broker/archive"
 )
 
-// A download reuses the memory of an evicted block. A consumer that catches up would otherwise cause about ten garbage
-// collections a second, which delay all other requests.
+// A download reuses the memory of an evicted block. A consumer that catches up would otherwise cause frequent garbage
+// collections, which delay all other requests.
 
 const (
 	// A buffer has room for a full block, and for the rest of the encrypted chunks at both ends.
@@ -21,7 +21,8 @@ func (c *cache) allocate(e *entry, size int) []byte {
 	if size < minBufferUse || size > bufferSize || e.key.offset == tableOffset {
 		return make([]byte, size)
 	}
-	if e.buffer = c.takeSpare(); e.buffer == nil {
+	e.buffer = c.takeSpare()
+	if e.buffer == nil {
 		e.buffer = make([]byte, bufferSize)
 	}
 	return e.buffer[:size]
