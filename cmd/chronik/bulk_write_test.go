@@ -95,7 +95,9 @@ func TestWrittenOnce(t *testing.T) {
 	skipLongTest(t)
 	const partitions = 3
 	dir := filepath.Join(t.TempDir(), "node")
-	n := serveOn(t, dir, "chronik.local.copies=1")
+	// Later batches may go through the WAL. With a small WAL, they would cause a checkpoint that frees all bulk frames.
+	n := serveOn(t, dir, "chronik.local.copies=1", "chronik.journal.max.bytes=17179869184",
+		"chronik.checkpoint.bytes=8589934592", "chronik.checkpoint.interval.ms=3600000")
 	mustRunChronik(t, fmt.Sprintf("topic create large --partitions %d --bootstrap %s", partitions, n.kafka))
 	mustRunChronik(t, "topic create barrier --bootstrap "+n.kafka)
 	acked := produceBulk(t, n, "large", partitions, 4<<20, func() {
@@ -109,6 +111,9 @@ func TestWrittenOnce(t *testing.T) {
 	var dumped struct{ Item walinspect.Item }
 	lines := strings.Split(strings.TrimSpace(mustRunChronik(t, "wal dump -o ndjson --type placed "+dir)), "\n")
 	// The last line is the summary.
+	if len(lines) < 2 {
+		t.Fatalf("the WAL has no frame of a bulk write: %s", lines)
+	}
 	if err := json.Unmarshal([]byte(lines[len(lines)-2]), &dumped); err != nil || dumped.Item.Location == nil {
 		t.Fatalf("%v in %s", err, lines[len(lines)-2])
 	}

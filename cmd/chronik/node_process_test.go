@@ -58,7 +58,7 @@ func serveOn(t *testing.T, dir string, settings ...string) *node {
 // serveWithFlags is serveOn with further flags.
 func serveWithFlags(t *testing.T, dir string, flags []string, settings ...string) *node {
 	t.Helper()
-	args := serveArgs(dir, slices.Concat(settings, smallWAL)...)
+	args := serveArgs(dir, slices.Concat(smallWAL, settings)...)
 	n := &node{process: launch(t, append(args, flags...))}
 	ready, err := awaitReady(n.process)
 	if err != nil {
