@@ -18,7 +18,7 @@ import (
 func (m *model) putHistory(id ident.TopicPartition, first, end int64) *archivepb.HistoryUpload {
 	var b HistoryBuilder
 	m.must(b.Add(Block{ID: id, Range: Range{first, end}}))
-	pack, err := b.Put(m.t.Context(), m.store, 0)
+	pack, err := b.Put(m.t.Context(), m.store, 0, 0)
 	m.must(err)
 	return &archivepb.HistoryUpload{Key: archivepb.NewKey(id), Pack: pack}
 }

@@ -74,7 +74,7 @@ func (s *Snapshot) History(id ident.TopicPartition) History {
 	}
 	h.State = &archivepb.HistoryState{
 		Start: want.First, End: rest.First, EndEpoch: h.EpochAt(rest.First - 1),
-		UndeletedMs: position.History.UndeletedMs,
+		UndeletedMs: position.History.UndeletedMs, Branches: position.History.Branches,
 	}
 	return h
 }

@@ -99,11 +99,13 @@ func describeRow(row *archivepb.Row, block Block) {
 	}
 }
 
-// Put writes the pack under a new name, reads it back, and returns its entry. keyID is the first of store.KeyIDs. The
-// builder must not be empty, and stays unchanged.
-func (b *HistoryBuilder) Put(ctx context.Context, s store.Store, keyID uint64) (*archivepb.HistoryPack, error) {
+// Put writes the pack under a new name, reads it back, and returns its entry. keyID is the first of store.KeyIDs, and
+// branch the ID of the history's current branch. The builder must not be empty, and stays unchanged.
+func (b *HistoryBuilder) Put(
+	ctx context.Context, s store.Store, keyID uint64, branch uint32,
+) (*archivepb.HistoryPack, error) {
 	rows := b.pack.rows
-	name := fmt.Sprintf("%s%d-%d-%s", historyDirOf(rows[0].Key.ID()), rows[0].First, b.end, randomHex())
+	name := fmt.Sprintf("%s%d-%d-%s", historyDirOf(rows[0].Key.ID()), rows[0].First, b.end, newHistorySuffix(branch))
 	data, object, err := b.pack.Seal(name)
 	if err != nil {
 		return nil, err

@@ -70,6 +70,9 @@ func mergeHistories(h, other History) History {
 		h.End = other.End
 		h.EndEpoch = other.EndEpoch
 	}
+	if other.Branches.DescendsFrom(h.Branches) {
+		h.Branches = other.Branches
+	}
 	if h.IsEmpty() {
 		h.EndEpoch = -1
 	}

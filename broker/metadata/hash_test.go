@@ -18,6 +18,7 @@ import (
 var digestsByEncoding = map[int]string{
 	1: "8b3d09e86360d370b3b1e81ef5a32de0",
 	2: "0df2a661436e125a0d2adea7b312ab0b",
+	3: "a0a7ac357e052879d779364f4bdaf5f9",
 }
 
 // TestHashEncoding fails if a release would compute other hashes than an earlier one with the same HashEncoding. It

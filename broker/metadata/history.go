@@ -18,6 +18,7 @@ type History struct {
 	EndEpoch   int32 // the leader epoch of offset End-1, or -1 if the range is empty
 	// UndeletedMS is when an undelete last ended, or 0. Start only rises while this stays the same.
 	UndeletedMS int64
+	Branches    Branches `json:",omitempty"`
 }
 
 // IsEmpty reports whether the history has no offsets.
@@ -36,7 +37,7 @@ const (
 )
 
 // MaxHistoryChanges keeps a ChangeHistories command within its size limit.
-const MaxHistoryChanges = 10_000
+const MaxHistoryChanges = 3_000
 
 // IsTiered reports whether the topic has remote.storage.enable=true.
 func (t *Topic) IsTiered() bool { return t.isSet(tieredKey) }
@@ -81,6 +82,10 @@ func (a *Archive) LogStart(id ident.TopicPartition, localStart int64) int64 {
 
 // NewHistoryChange returns a change of a history. A leader adds its epoch.
 func NewHistoryChange(kind metapb.HistoryChange_Kind, id ident.TopicPartition, h History) *metapb.HistoryChange {
+	// Both kinds can create the history, whose new offsets an abandoned history may have too.
+	if kind == metapb.HistoryChange_BEGIN || kind == metapb.HistoryChange_DELETE {
+		h.Branches = Branches{NewBranch(h.Start)}
+	}
 	return &metapb.HistoryChange{Kind: kind, History: encodeHistory(id, h)}
 }
 
@@ -115,8 +120,11 @@ func (e *edit) changeHistories(c *metapb.ChangeHistories) (r Result) {
 func (e *edit) changeHistory(c *metapb.HistoryChange) bool {
 	id, given := decodeHistory(c.History)
 	a, t := e.Archive, e.TopicsByID[id.TopicID]
-	_, exists := a.Histories[id]
+	h, exists := a.Histories[id]
 	switch {
+	case c.Kind == metapb.HistoryChange_FORK && exists:
+		h.Branches = given.Branches
+		a.Histories[id] = h
 	case c.Kind == metapb.HistoryChange_FORGET:
 		delete(a.EndedHistories, id)
 	case c.Kind == metapb.HistoryChange_DISCARD && !exists:
@@ -145,6 +153,9 @@ func (e *edit) changeLedHistory(
 	// A new history waits for the manifest with the end of its predecessor, which would otherwise release it too.
 	_, isEnding := a.EndedHistories[id]
 	mayBegin := !exists && isNeeded && !isEnding
+	if mayBegin {
+		h.Branches = given.Branches
+	}
 	switch {
 	case kind == metapb.HistoryChange_BEGIN && mayBegin:
 		h.Start = given.Start
@@ -200,14 +211,22 @@ func (a *Archive) endHistory(id ident.TopicPartition, isPurged bool) {
 }
 
 func encodeHistory(id ident.TopicPartition, h History) *metapb.History {
-	return &metapb.History{
+	p := &metapb.History{
 		TopicId: id.TopicID[:], Partition: uint32(id.Partition), Start: h.Start, End: h.End, EndEpoch: h.EndEpoch,
 		UndeletedMs: h.UndeletedMS,
 	}
+	for _, b := range h.Branches {
+		p.Branches = append(p.Branches, &metapb.Branch{Id: b.ID, From: b.From})
+	}
+	return p
 }
 
 func decodeHistory(p *metapb.History) (ident.TopicPartition, History) {
-	return partitionOf(p), History{p.GetStart(), p.GetEnd(), p.GetEndEpoch(), p.GetUndeletedMs()}
+	h := History{Start: p.GetStart(), End: p.GetEnd(), EndEpoch: p.GetEndEpoch(), UndeletedMS: p.GetUndeletedMs()}
+	for _, b := range p.GetBranches() {
+		h.Branches = append(h.Branches, Branch{ID: b.Id, From: b.From})
+	}
+	return partitionOf(p), h
 }
 
 // partitionMessage is a message that names a partition.

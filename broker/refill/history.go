@@ -123,9 +123,7 @@ func ListArchivedTopics(ctx context.Context, a *archive.Archive) (all []metadata
 		copy(topic.ID[:], t.Id)
 		for i := range int32(len(t.Partitions)) {
 			if s := a.History(ident.TopicPartition{TopicID: topic.ID, Partition: i}).State; s != nil {
-				topic.Histories[i] = metadata.History{
-					Start: s.Start, End: s.End, EndEpoch: s.EndEpoch, UndeletedMS: s.UndeletedMs,
-				}
+				topic.Histories[i] = archive.DecodeHistoryState(s)
 			}
 		}
 		for _, c := range t.Configs {

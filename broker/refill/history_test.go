@@ -30,7 +30,7 @@ func newArchiveOfHistory(t *testing.T) *archive.Archive {
 		offsets := archive.Range{First: e.Start, End: e.Start + 5}
 		f.must(b.Add(archive.Block{Range: offsets, Batches: raw, Epochs: []logstate.EpochEntry{e}}))
 	}
-	pack, err := b.Put(t.Context(), s, 0)
+	pack, err := b.Put(t.Context(), s, 0, 0)
 	f.must(err)
 	d := archive.NewDraft(archive.NewCatalog(), archive.NewWriterID())
 	d.SetHistory(archive.History{

@@ -553,6 +553,7 @@ type HistoryState struct {
 	EndEpoch      int32                  `protobuf:"zigzag32,3,opt,name=end_epoch,json=endEpoch,proto3" json:"end_epoch,omitempty"`
 	UndeletedMs   int64                  `protobuf:"varint,4,opt,name=undeleted_ms,json=undeletedMs,proto3" json:"undeleted_ms,omitempty"`
 	Undeleting    bool                   `protobuf:"varint,5,opt,name=undeleting,proto3" json:"undeleting,omitempty"`
+	Branches      []*Branch              `protobuf:"bytes,6,rep,name=branches,proto3" json:"branches,omitempty"` // oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -622,6 +623,66 @@ func (x *HistoryState) GetUndeleting() bool {
 	return false
 }
 
+func (x *HistoryState) GetBranches() []*Branch {
+	if x != nil {
+		return x.Branches
+	}
+	return nil
+}
+
+// Branch is the part of a history's life between two restores or take-overs.
+type Branch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"fixed32,1,opt,name=id,proto3" json:"id,omitempty"`
+	From          int64                  `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // it shares the offsets below with the previous branch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Branch) Reset() {
+	*x = Branch{}
+	mi := &file_archive_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Branch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Branch) ProtoMessage() {}
+
+func (x *Branch) ProtoReflect() protoreflect.Message {
+	mi := &file_archive_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Branch.ProtoReflect.Descriptor instead.
+func (*Branch) Descriptor() ([]byte, []int) {
+	return file_archive_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Branch) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Branch) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
 // History is the catalog's index of a partition's history packs.
 type History struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -636,7 +697,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_archive_proto_msgTypes[8]
+	mi := &file_archive_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +709,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[8]
+	mi := &file_archive_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +722,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{8}
+	return file_archive_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *History) GetKey() *Key {
@@ -712,7 +773,7 @@ type HistoryUpload struct {
 
 func (x *HistoryUpload) Reset() {
 	*x = HistoryUpload{}
-	mi := &file_archive_proto_msgTypes[9]
+	mi := &file_archive_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +785,7 @@ func (x *HistoryUpload) String() string {
 func (*HistoryUpload) ProtoMessage() {}
 
 func (x *HistoryUpload) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[9]
+	mi := &file_archive_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +798,7 @@ func (x *HistoryUpload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryUpload.ProtoReflect.Descriptor instead.
 func (*HistoryUpload) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{9}
+	return file_archive_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HistoryUpload) GetKey() *Key {
@@ -779,7 +840,7 @@ type HistoryEnd struct {
 
 func (x *HistoryEnd) Reset() {
 	*x = HistoryEnd{}
-	mi := &file_archive_proto_msgTypes[10]
+	mi := &file_archive_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +852,7 @@ func (x *HistoryEnd) String() string {
 func (*HistoryEnd) ProtoMessage() {}
 
 func (x *HistoryEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[10]
+	mi := &file_archive_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +865,7 @@ func (x *HistoryEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEnd.ProtoReflect.Descriptor instead.
 func (*HistoryEnd) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{10}
+	return file_archive_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HistoryEnd) GetKey() *Key {
@@ -836,7 +897,7 @@ type Pack struct {
 
 func (x *Pack) Reset() {
 	*x = Pack{}
-	mi := &file_archive_proto_msgTypes[11]
+	mi := &file_archive_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +909,7 @@ func (x *Pack) String() string {
 func (*Pack) ProtoMessage() {}
 
 func (x *Pack) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[11]
+	mi := &file_archive_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +922,7 @@ func (x *Pack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pack.ProtoReflect.Descriptor instead.
 func (*Pack) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{11}
+	return file_archive_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Pack) GetName() string {
@@ -928,7 +989,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_archive_proto_msgTypes[12]
+	mi := &file_archive_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1001,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[12]
+	mi := &file_archive_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1014,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{12}
+	return file_archive_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Upload) GetKey() *Key {
@@ -1051,7 +1112,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_archive_proto_msgTypes[13]
+	mi := &file_archive_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1124,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[13]
+	mi := &file_archive_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1137,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{13}
+	return file_archive_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Span) GetRun() uint64 {
@@ -1149,7 +1210,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_archive_proto_msgTypes[14]
+	mi := &file_archive_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1222,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[14]
+	mi := &file_archive_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1235,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{14}
+	return file_archive_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Position) GetKey() *Key {
@@ -1276,7 +1337,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_archive_proto_msgTypes[15]
+	mi := &file_archive_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1349,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[15]
+	mi := &file_archive_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1362,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{15}
+	return file_archive_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Partition) GetKey() *Key {
@@ -1411,7 +1472,7 @@ type Point struct {
 
 func (x *Point) Reset() {
 	*x = Point{}
-	mi := &file_archive_proto_msgTypes[16]
+	mi := &file_archive_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1484,7 @@ func (x *Point) String() string {
 func (*Point) ProtoMessage() {}
 
 func (x *Point) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[16]
+	mi := &file_archive_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1497,7 @@ func (x *Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Point.ProtoReflect.Descriptor instead.
 func (*Point) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{16}
+	return file_archive_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Point) GetTimeMs() int64 {
@@ -1488,7 +1549,7 @@ type PointSummary struct {
 
 func (x *PointSummary) Reset() {
 	*x = PointSummary{}
-	mi := &file_archive_proto_msgTypes[17]
+	mi := &file_archive_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1561,7 @@ func (x *PointSummary) String() string {
 func (*PointSummary) ProtoMessage() {}
 
 func (x *PointSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[17]
+	mi := &file_archive_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1574,7 @@ func (x *PointSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PointSummary.ProtoReflect.Descriptor instead.
 func (*PointSummary) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{17}
+	return file_archive_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PointSummary) GetNumber() uint64 {
@@ -1565,7 +1626,7 @@ type PointGap struct {
 
 func (x *PointGap) Reset() {
 	*x = PointGap{}
-	mi := &file_archive_proto_msgTypes[18]
+	mi := &file_archive_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1638,7 @@ func (x *PointGap) String() string {
 func (*PointGap) ProtoMessage() {}
 
 func (x *PointGap) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[18]
+	mi := &file_archive_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1651,7 @@ func (x *PointGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PointGap.ProtoReflect.Descriptor instead.
 func (*PointGap) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{18}
+	return file_archive_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PointGap) GetFromMs() int64 {
@@ -1633,7 +1694,7 @@ type Fork struct {
 
 func (x *Fork) Reset() {
 	*x = Fork{}
-	mi := &file_archive_proto_msgTypes[19]
+	mi := &file_archive_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1706,7 @@ func (x *Fork) String() string {
 func (*Fork) ProtoMessage() {}
 
 func (x *Fork) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[19]
+	mi := &file_archive_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1719,7 @@ func (x *Fork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fork.ProtoReflect.Descriptor instead.
 func (*Fork) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{19}
+	return file_archive_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Fork) GetFirstPoint() uint64 {
@@ -1694,7 +1755,7 @@ type MetadataVersion struct {
 
 func (x *MetadataVersion) Reset() {
 	*x = MetadataVersion{}
-	mi := &file_archive_proto_msgTypes[20]
+	mi := &file_archive_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1706,7 +1767,7 @@ func (x *MetadataVersion) String() string {
 func (*MetadataVersion) ProtoMessage() {}
 
 func (x *MetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[20]
+	mi := &file_archive_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1719,7 +1780,7 @@ func (x *MetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataVersion.ProtoReflect.Descriptor instead.
 func (*MetadataVersion) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{20}
+	return file_archive_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MetadataVersion) GetObject() *Reference {
@@ -1759,7 +1820,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_archive_proto_msgTypes[21]
+	mi := &file_archive_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1832,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[21]
+	mi := &file_archive_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1845,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{21}
+	return file_archive_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Interval) GetAfter() *Reference {
@@ -1848,7 +1909,7 @@ type Released struct {
 
 func (x *Released) Reset() {
 	*x = Released{}
-	mi := &file_archive_proto_msgTypes[22]
+	mi := &file_archive_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1921,7 @@ func (x *Released) String() string {
 func (*Released) ProtoMessage() {}
 
 func (x *Released) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[22]
+	mi := &file_archive_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1934,7 @@ func (x *Released) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Released.ProtoReflect.Descriptor instead.
 func (*Released) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{22}
+	return file_archive_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Released) GetName() string {
@@ -1925,7 +1986,7 @@ type State struct {
 
 func (x *State) Reset() {
 	*x = State{}
-	mi := &file_archive_proto_msgTypes[23]
+	mi := &file_archive_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +1998,7 @@ func (x *State) String() string {
 func (*State) ProtoMessage() {}
 
 func (x *State) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[23]
+	mi := &file_archive_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2011,7 @@ func (x *State) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use State.ProtoReflect.Descriptor instead.
 func (*State) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{23}
+	return file_archive_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *State) GetRunningMs() int64 {
@@ -2097,7 +2158,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_archive_proto_msgTypes[24]
+	mi := &file_archive_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2170,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[24]
+	mi := &file_archive_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2183,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{24}
+	return file_archive_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Damage) GetName() string {
@@ -2156,7 +2217,7 @@ type Manifest struct {
 
 func (x *Manifest) Reset() {
 	*x = Manifest{}
-	mi := &file_archive_proto_msgTypes[25]
+	mi := &file_archive_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2229,7 @@ func (x *Manifest) String() string {
 func (*Manifest) ProtoMessage() {}
 
 func (x *Manifest) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[25]
+	mi := &file_archive_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2242,7 @@ func (x *Manifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Manifest.ProtoReflect.Descriptor instead.
 func (*Manifest) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{25}
+	return file_archive_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Manifest) GetNumber() uint64 {
@@ -2265,7 +2326,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_archive_proto_msgTypes[26]
+	mi := &file_archive_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2277,7 +2338,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[26]
+	mi := &file_archive_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2290,7 +2351,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{26}
+	return file_archive_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Change) GetChange() isChange_Change {
@@ -2516,7 +2577,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_archive_proto_msgTypes[27]
+	mi := &file_archive_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2589,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[27]
+	mi := &file_archive_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2602,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{27}
+	return file_archive_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Extension) GetKey() *Key {
@@ -2605,7 +2666,7 @@ type Truncation struct {
 
 func (x *Truncation) Reset() {
 	*x = Truncation{}
-	mi := &file_archive_proto_msgTypes[28]
+	mi := &file_archive_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2678,7 @@ func (x *Truncation) String() string {
 func (*Truncation) ProtoMessage() {}
 
 func (x *Truncation) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[28]
+	mi := &file_archive_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2691,7 @@ func (x *Truncation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Truncation.ProtoReflect.Descriptor instead.
 func (*Truncation) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{28}
+	return file_archive_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Truncation) GetKey() *Key {
@@ -2665,7 +2726,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_archive_proto_msgTypes[29]
+	mi := &file_archive_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2738,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[29]
+	mi := &file_archive_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2751,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{29}
+	return file_archive_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Replacement) GetOld() []string {
@@ -2718,7 +2779,7 @@ type Pruning struct {
 
 func (x *Pruning) Reset() {
 	*x = Pruning{}
-	mi := &file_archive_proto_msgTypes[30]
+	mi := &file_archive_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +2791,7 @@ func (x *Pruning) String() string {
 func (*Pruning) ProtoMessage() {}
 
 func (x *Pruning) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[30]
+	mi := &file_archive_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +2804,7 @@ func (x *Pruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pruning.ProtoReflect.Descriptor instead.
 func (*Pruning) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{30}
+	return file_archive_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Pruning) GetManifest() uint64 {
@@ -2771,7 +2832,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_archive_proto_msgTypes[31]
+	mi := &file_archive_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2844,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[31]
+	mi := &file_archive_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2857,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{31}
+	return file_archive_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Deletion) GetNames() []string {
@@ -2826,7 +2887,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_archive_proto_msgTypes[32]
+	mi := &file_archive_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2838,7 +2899,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[32]
+	mi := &file_archive_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2851,7 +2912,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{32}
+	return file_archive_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Check) GetOrphans() []string {
@@ -2894,7 +2955,7 @@ type Restart struct {
 
 func (x *Restart) Reset() {
 	*x = Restart{}
-	mi := &file_archive_proto_msgTypes[33]
+	mi := &file_archive_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +2967,7 @@ func (x *Restart) String() string {
 func (*Restart) ProtoMessage() {}
 
 func (x *Restart) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[33]
+	mi := &file_archive_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +2980,7 @@ func (x *Restart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restart.ProtoReflect.Descriptor instead.
 func (*Restart) Descriptor() ([]byte, []int) {
-	return file_archive_proto_rawDescGZIP(), []int{33}
+	return file_archive_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Restart) GetPartitions() []*Partition {
@@ -2984,7 +3045,7 @@ const file_archive_proto_rawDesc = "" +
 	"\vfirst_point\x18\n" +
 	" \x01(\x04R\n" +
 	"firstPoint\x12\x1b\n" +
-	"\tend_point\x18\v \x01(\x04R\bendPoint\"\x96\x01\n" +
+	"\tend_point\x18\v \x01(\x04R\bendPoint\"\xce\x01\n" +
 	"\fHistoryState\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12\x1b\n" +
@@ -2992,7 +3053,11 @@ const file_archive_proto_rawDesc = "" +
 	"\fundeleted_ms\x18\x04 \x01(\x03R\vundeletedMs\x12\x1e\n" +
 	"\n" +
 	"undeleting\x18\x05 \x01(\bR\n" +
-	"undeleting\"\xf8\x01\n" +
+	"undeleting\x126\n" +
+	"\bbranches\x18\x06 \x03(\v2\x1a.chronik.archive.v1.BranchR\bbranches\",\n" +
+	"\x06Branch\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\aR\x02id\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x03R\x04from\"\xf8\x01\n" +
 	"\aHistory\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x129\n" +
 	"\acurrent\x18\x02 \x03(\v2\x1f.chronik.archive.v1.HistoryPackR\acurrent\x129\n" +
@@ -3220,7 +3285,7 @@ func file_archive_proto_rawDescGZIP() []byte {
 	return file_archive_proto_rawDescData
 }
 
-var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_archive_proto_goTypes = []any{
 	(*Key)(nil),             // 0: chronik.archive.v1.Key
 	(*Reference)(nil),       // 1: chronik.archive.v1.Reference
@@ -3230,32 +3295,33 @@ var file_archive_proto_goTypes = []any{
 	(*AbortedTxn)(nil),      // 5: chronik.archive.v1.AbortedTxn
 	(*HistoryPack)(nil),     // 6: chronik.archive.v1.HistoryPack
 	(*HistoryState)(nil),    // 7: chronik.archive.v1.HistoryState
-	(*History)(nil),         // 8: chronik.archive.v1.History
-	(*HistoryUpload)(nil),   // 9: chronik.archive.v1.HistoryUpload
-	(*HistoryEnd)(nil),      // 10: chronik.archive.v1.HistoryEnd
-	(*Pack)(nil),            // 11: chronik.archive.v1.Pack
-	(*Upload)(nil),          // 12: chronik.archive.v1.Upload
-	(*Span)(nil),            // 13: chronik.archive.v1.Span
-	(*Position)(nil),        // 14: chronik.archive.v1.Position
-	(*Partition)(nil),       // 15: chronik.archive.v1.Partition
-	(*Point)(nil),           // 16: chronik.archive.v1.Point
-	(*PointSummary)(nil),    // 17: chronik.archive.v1.PointSummary
-	(*PointGap)(nil),        // 18: chronik.archive.v1.PointGap
-	(*Fork)(nil),            // 19: chronik.archive.v1.Fork
-	(*MetadataVersion)(nil), // 20: chronik.archive.v1.MetadataVersion
-	(*Interval)(nil),        // 21: chronik.archive.v1.Interval
-	(*Released)(nil),        // 22: chronik.archive.v1.Released
-	(*State)(nil),           // 23: chronik.archive.v1.State
-	(*Damage)(nil),          // 24: chronik.archive.v1.Damage
-	(*Manifest)(nil),        // 25: chronik.archive.v1.Manifest
-	(*Change)(nil),          // 26: chronik.archive.v1.Change
-	(*Extension)(nil),       // 27: chronik.archive.v1.Extension
-	(*Truncation)(nil),      // 28: chronik.archive.v1.Truncation
-	(*Replacement)(nil),     // 29: chronik.archive.v1.Replacement
-	(*Pruning)(nil),         // 30: chronik.archive.v1.Pruning
-	(*Deletion)(nil),        // 31: chronik.archive.v1.Deletion
-	(*Check)(nil),           // 32: chronik.archive.v1.Check
-	(*Restart)(nil),         // 33: chronik.archive.v1.Restart
+	(*Branch)(nil),          // 8: chronik.archive.v1.Branch
+	(*History)(nil),         // 9: chronik.archive.v1.History
+	(*HistoryUpload)(nil),   // 10: chronik.archive.v1.HistoryUpload
+	(*HistoryEnd)(nil),      // 11: chronik.archive.v1.HistoryEnd
+	(*Pack)(nil),            // 12: chronik.archive.v1.Pack
+	(*Upload)(nil),          // 13: chronik.archive.v1.Upload
+	(*Span)(nil),            // 14: chronik.archive.v1.Span
+	(*Position)(nil),        // 15: chronik.archive.v1.Position
+	(*Partition)(nil),       // 16: chronik.archive.v1.Partition
+	(*Point)(nil),           // 17: chronik.archive.v1.Point
+	(*PointSummary)(nil),    // 18: chronik.archive.v1.PointSummary
+	(*PointGap)(nil),        // 19: chronik.archive.v1.PointGap
+	(*Fork)(nil),            // 20: chronik.archive.v1.Fork
+	(*MetadataVersion)(nil), // 21: chronik.archive.v1.MetadataVersion
+	(*Interval)(nil),        // 22: chronik.archive.v1.Interval
+	(*Released)(nil),        // 23: chronik.archive.v1.Released
+	(*State)(nil),           // 24: chronik.archive.v1.State
+	(*Damage)(nil),          // 25: chronik.archive.v1.Damage
+	(*Manifest)(nil),        // 26: chronik.archive.v1.Manifest
+	(*Change)(nil),          // 27: chronik.archive.v1.Change
+	(*Extension)(nil),       // 28: chronik.archive.v1.Extension
+	(*Truncation)(nil),      // 29: chronik.archive.v1.Truncation
+	(*Replacement)(nil),     // 30: chronik.archive.v1.Replacement
+	(*Pruning)(nil),         // 31: chronik.archive.v1.Pruning
+	(*Deletion)(nil),        // 32: chronik.archive.v1.Deletion
+	(*Check)(nil),           // 33: chronik.archive.v1.Check
+	(*Restart)(nil),         // 34: chronik.archive.v1.Restart
 }
 var file_archive_proto_depIdxs = []int32{
 	4,  // 0: chronik.archive.v1.Rows.rows:type_name -> chronik.archive.v1.Row
@@ -3263,68 +3329,69 @@ var file_archive_proto_depIdxs = []int32{
 	2,  // 2: chronik.archive.v1.Row.epochs:type_name -> chronik.archive.v1.Epoch
 	5,  // 3: chronik.archive.v1.Row.aborted:type_name -> chronik.archive.v1.AbortedTxn
 	2,  // 4: chronik.archive.v1.HistoryPack.epochs:type_name -> chronik.archive.v1.Epoch
-	0,  // 5: chronik.archive.v1.History.key:type_name -> chronik.archive.v1.Key
-	6,  // 6: chronik.archive.v1.History.current:type_name -> chronik.archive.v1.HistoryPack
-	6,  // 7: chronik.archive.v1.History.retired:type_name -> chronik.archive.v1.HistoryPack
-	7,  // 8: chronik.archive.v1.History.state:type_name -> chronik.archive.v1.HistoryState
-	0,  // 9: chronik.archive.v1.HistoryUpload.key:type_name -> chronik.archive.v1.Key
-	6,  // 10: chronik.archive.v1.HistoryUpload.pack:type_name -> chronik.archive.v1.HistoryPack
-	0,  // 11: chronik.archive.v1.HistoryEnd.key:type_name -> chronik.archive.v1.Key
-	0,  // 12: chronik.archive.v1.Upload.key:type_name -> chronik.archive.v1.Key
-	2,  // 13: chronik.archive.v1.Upload.epochs:type_name -> chronik.archive.v1.Epoch
-	2,  // 14: chronik.archive.v1.Span.epochs:type_name -> chronik.archive.v1.Epoch
-	0,  // 15: chronik.archive.v1.Position.key:type_name -> chronik.archive.v1.Key
-	7,  // 16: chronik.archive.v1.Position.history:type_name -> chronik.archive.v1.HistoryState
-	0,  // 17: chronik.archive.v1.Partition.key:type_name -> chronik.archive.v1.Key
-	13, // 18: chronik.archive.v1.Partition.current:type_name -> chronik.archive.v1.Span
-	13, // 19: chronik.archive.v1.Partition.retired:type_name -> chronik.archive.v1.Span
-	13, // 20: chronik.archive.v1.Partition.base:type_name -> chronik.archive.v1.Span
-	14, // 21: chronik.archive.v1.Partition.position:type_name -> chronik.archive.v1.Position
-	1,  // 22: chronik.archive.v1.Point.metadata:type_name -> chronik.archive.v1.Reference
-	14, // 23: chronik.archive.v1.Point.moved:type_name -> chronik.archive.v1.Position
-	0,  // 24: chronik.archive.v1.Point.removed:type_name -> chronik.archive.v1.Key
-	1,  // 25: chronik.archive.v1.MetadataVersion.object:type_name -> chronik.archive.v1.Reference
-	1,  // 26: chronik.archive.v1.Interval.after:type_name -> chronik.archive.v1.Reference
-	17, // 27: chronik.archive.v1.State.newest:type_name -> chronik.archive.v1.PointSummary
-	17, // 28: chronik.archive.v1.State.newest_whole:type_name -> chronik.archive.v1.PointSummary
-	15, // 29: chronik.archive.v1.State.partitions:type_name -> chronik.archive.v1.Partition
-	11, // 30: chronik.archive.v1.State.packs:type_name -> chronik.archive.v1.Pack
-	20, // 31: chronik.archive.v1.State.metadata:type_name -> chronik.archive.v1.MetadataVersion
-	21, // 32: chronik.archive.v1.State.intervals:type_name -> chronik.archive.v1.Interval
-	22, // 33: chronik.archive.v1.State.released:type_name -> chronik.archive.v1.Released
-	24, // 34: chronik.archive.v1.State.damage:type_name -> chronik.archive.v1.Damage
-	18, // 35: chronik.archive.v1.State.gaps:type_name -> chronik.archive.v1.PointGap
-	19, // 36: chronik.archive.v1.State.forks:type_name -> chronik.archive.v1.Fork
-	8,  // 37: chronik.archive.v1.State.histories:type_name -> chronik.archive.v1.History
-	1,  // 38: chronik.archive.v1.Manifest.parent:type_name -> chronik.archive.v1.Reference
-	26, // 39: chronik.archive.v1.Manifest.changes:type_name -> chronik.archive.v1.Change
-	23, // 40: chronik.archive.v1.Manifest.state:type_name -> chronik.archive.v1.State
-	11, // 41: chronik.archive.v1.Change.add_pack:type_name -> chronik.archive.v1.Pack
-	27, // 42: chronik.archive.v1.Change.extend:type_name -> chronik.archive.v1.Extension
-	28, // 43: chronik.archive.v1.Change.truncate:type_name -> chronik.archive.v1.Truncation
-	16, // 44: chronik.archive.v1.Change.point:type_name -> chronik.archive.v1.Point
-	29, // 45: chronik.archive.v1.Change.replace:type_name -> chronik.archive.v1.Replacement
-	30, // 46: chronik.archive.v1.Change.prune:type_name -> chronik.archive.v1.Pruning
-	31, // 47: chronik.archive.v1.Change.forget:type_name -> chronik.archive.v1.Deletion
-	32, // 48: chronik.archive.v1.Change.check:type_name -> chronik.archive.v1.Check
-	33, // 49: chronik.archive.v1.Change.restart:type_name -> chronik.archive.v1.Restart
-	9,  // 50: chronik.archive.v1.Change.add_history:type_name -> chronik.archive.v1.HistoryUpload
-	10, // 51: chronik.archive.v1.Change.end_history:type_name -> chronik.archive.v1.HistoryEnd
-	0,  // 52: chronik.archive.v1.Change.prune_history:type_name -> chronik.archive.v1.Key
-	8,  // 53: chronik.archive.v1.Change.set_history:type_name -> chronik.archive.v1.History
-	0,  // 54: chronik.archive.v1.Extension.key:type_name -> chronik.archive.v1.Key
-	13, // 55: chronik.archive.v1.Extension.span:type_name -> chronik.archive.v1.Span
-	0,  // 56: chronik.archive.v1.Truncation.key:type_name -> chronik.archive.v1.Key
-	11, // 57: chronik.archive.v1.Replacement.new:type_name -> chronik.archive.v1.Pack
-	14, // 58: chronik.archive.v1.Pruning.starts:type_name -> chronik.archive.v1.Position
-	24, // 59: chronik.archive.v1.Check.damage:type_name -> chronik.archive.v1.Damage
-	0,  // 60: chronik.archive.v1.Check.wants_base:type_name -> chronik.archive.v1.Key
-	15, // 61: chronik.archive.v1.Restart.partitions:type_name -> chronik.archive.v1.Partition
-	62, // [62:62] is the sub-list for method output_type
-	62, // [62:62] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	8,  // 5: chronik.archive.v1.HistoryState.branches:type_name -> chronik.archive.v1.Branch
+	0,  // 6: chronik.archive.v1.History.key:type_name -> chronik.archive.v1.Key
+	6,  // 7: chronik.archive.v1.History.current:type_name -> chronik.archive.v1.HistoryPack
+	6,  // 8: chronik.archive.v1.History.retired:type_name -> chronik.archive.v1.HistoryPack
+	7,  // 9: chronik.archive.v1.History.state:type_name -> chronik.archive.v1.HistoryState
+	0,  // 10: chronik.archive.v1.HistoryUpload.key:type_name -> chronik.archive.v1.Key
+	6,  // 11: chronik.archive.v1.HistoryUpload.pack:type_name -> chronik.archive.v1.HistoryPack
+	0,  // 12: chronik.archive.v1.HistoryEnd.key:type_name -> chronik.archive.v1.Key
+	0,  // 13: chronik.archive.v1.Upload.key:type_name -> chronik.archive.v1.Key
+	2,  // 14: chronik.archive.v1.Upload.epochs:type_name -> chronik.archive.v1.Epoch
+	2,  // 15: chronik.archive.v1.Span.epochs:type_name -> chronik.archive.v1.Epoch
+	0,  // 16: chronik.archive.v1.Position.key:type_name -> chronik.archive.v1.Key
+	7,  // 17: chronik.archive.v1.Position.history:type_name -> chronik.archive.v1.HistoryState
+	0,  // 18: chronik.archive.v1.Partition.key:type_name -> chronik.archive.v1.Key
+	14, // 19: chronik.archive.v1.Partition.current:type_name -> chronik.archive.v1.Span
+	14, // 20: chronik.archive.v1.Partition.retired:type_name -> chronik.archive.v1.Span
+	14, // 21: chronik.archive.v1.Partition.base:type_name -> chronik.archive.v1.Span
+	15, // 22: chronik.archive.v1.Partition.position:type_name -> chronik.archive.v1.Position
+	1,  // 23: chronik.archive.v1.Point.metadata:type_name -> chronik.archive.v1.Reference
+	15, // 24: chronik.archive.v1.Point.moved:type_name -> chronik.archive.v1.Position
+	0,  // 25: chronik.archive.v1.Point.removed:type_name -> chronik.archive.v1.Key
+	1,  // 26: chronik.archive.v1.MetadataVersion.object:type_name -> chronik.archive.v1.Reference
+	1,  // 27: chronik.archive.v1.Interval.after:type_name -> chronik.archive.v1.Reference
+	18, // 28: chronik.archive.v1.State.newest:type_name -> chronik.archive.v1.PointSummary
+	18, // 29: chronik.archive.v1.State.newest_whole:type_name -> chronik.archive.v1.PointSummary
+	16, // 30: chronik.archive.v1.State.partitions:type_name -> chronik.archive.v1.Partition
+	12, // 31: chronik.archive.v1.State.packs:type_name -> chronik.archive.v1.Pack
+	21, // 32: chronik.archive.v1.State.metadata:type_name -> chronik.archive.v1.MetadataVersion
+	22, // 33: chronik.archive.v1.State.intervals:type_name -> chronik.archive.v1.Interval
+	23, // 34: chronik.archive.v1.State.released:type_name -> chronik.archive.v1.Released
+	25, // 35: chronik.archive.v1.State.damage:type_name -> chronik.archive.v1.Damage
+	19, // 36: chronik.archive.v1.State.gaps:type_name -> chronik.archive.v1.PointGap
+	20, // 37: chronik.archive.v1.State.forks:type_name -> chronik.archive.v1.Fork
+	9,  // 38: chronik.archive.v1.State.histories:type_name -> chronik.archive.v1.History
+	1,  // 39: chronik.archive.v1.Manifest.parent:type_name -> chronik.archive.v1.Reference
+	27, // 40: chronik.archive.v1.Manifest.changes:type_name -> chronik.archive.v1.Change
+	24, // 41: chronik.archive.v1.Manifest.state:type_name -> chronik.archive.v1.State
+	12, // 42: chronik.archive.v1.Change.add_pack:type_name -> chronik.archive.v1.Pack
+	28, // 43: chronik.archive.v1.Change.extend:type_name -> chronik.archive.v1.Extension
+	29, // 44: chronik.archive.v1.Change.truncate:type_name -> chronik.archive.v1.Truncation
+	17, // 45: chronik.archive.v1.Change.point:type_name -> chronik.archive.v1.Point
+	30, // 46: chronik.archive.v1.Change.replace:type_name -> chronik.archive.v1.Replacement
+	31, // 47: chronik.archive.v1.Change.prune:type_name -> chronik.archive.v1.Pruning
+	32, // 48: chronik.archive.v1.Change.forget:type_name -> chronik.archive.v1.Deletion
+	33, // 49: chronik.archive.v1.Change.check:type_name -> chronik.archive.v1.Check
+	34, // 50: chronik.archive.v1.Change.restart:type_name -> chronik.archive.v1.Restart
+	10, // 51: chronik.archive.v1.Change.add_history:type_name -> chronik.archive.v1.HistoryUpload
+	11, // 52: chronik.archive.v1.Change.end_history:type_name -> chronik.archive.v1.HistoryEnd
+	0,  // 53: chronik.archive.v1.Change.prune_history:type_name -> chronik.archive.v1.Key
+	9,  // 54: chronik.archive.v1.Change.set_history:type_name -> chronik.archive.v1.History
+	0,  // 55: chronik.archive.v1.Extension.key:type_name -> chronik.archive.v1.Key
+	14, // 56: chronik.archive.v1.Extension.span:type_name -> chronik.archive.v1.Span
+	0,  // 57: chronik.archive.v1.Truncation.key:type_name -> chronik.archive.v1.Key
+	12, // 58: chronik.archive.v1.Replacement.new:type_name -> chronik.archive.v1.Pack
+	15, // 59: chronik.archive.v1.Pruning.starts:type_name -> chronik.archive.v1.Position
+	25, // 60: chronik.archive.v1.Check.damage:type_name -> chronik.archive.v1.Damage
+	0,  // 61: chronik.archive.v1.Check.wants_base:type_name -> chronik.archive.v1.Key
+	16, // 62: chronik.archive.v1.Restart.partitions:type_name -> chronik.archive.v1.Partition
+	63, // [63:63] is the sub-list for method output_type
+	63, // [63:63] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_archive_proto_init() }
@@ -3332,7 +3399,7 @@ func file_archive_proto_init() {
 	if File_archive_proto != nil {
 		return
 	}
-	file_archive_proto_msgTypes[26].OneofWrappers = []any{
+	file_archive_proto_msgTypes[27].OneofWrappers = []any{
 		(*Change_AddPack)(nil),
 		(*Change_Extend)(nil),
 		(*Change_Truncate)(nil),
@@ -3353,7 +3420,7 @@ func file_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_archive_proto_rawDesc), len(file_archive_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -139,10 +139,7 @@ func historyStateIn(image *metadata.Image, id ident.TopicPartition) *archivepb.H
 	if !exists {
 		return nil
 	}
-	return &archivepb.HistoryState{
-		Start: h.Start, End: h.End, EndEpoch: h.EndEpoch, UndeletedMs: h.UndeletedMS,
-		Undeleting: image.Archive.IsUndeleting(id),
-	}
+	return archive.EncodeHistoryState(h, image.Archive.IsUndeleting(id))
 }
 
 func isSameHistory(a, b *archivepb.HistoryState) bool { return a == b || proto.Equal(a, b) }

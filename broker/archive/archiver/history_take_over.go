@@ -99,6 +99,7 @@ func (t *historyTakeOver) add(ctx context.Context, id ident.TopicPartition, at *
 		}
 		return nil
 	}
+	h.State = h.Fork(metadata.NewBranch(t.findForkOffset(h, at)))
 	t.claimed = append(t.claimed, h)
 	t.addAbandoned(h, listed.State.GetEnd(), at)
 	remote := archive.Range{First: h.State.Start, End: h.State.End}
@@ -109,6 +110,15 @@ func (t *historyTakeOver) add(ctx context.Context, id ident.TopicPartition, at *
 		t.lost = append(t.lost, &archivepb.Position{Key: archivepb.NewKey(id), Start: r.First, End: r.End})
 	}
 	return nil
+}
+
+// findForkOffset returns the offset from which the cluster uploads a claimed history itself.
+func (t *historyTakeOver) findForkOffset(h archive.History, at *archivepb.Position) int64 {
+	// After a recovery, a replica that has not reported its local start may need all packs.
+	if t.isRecovered && (at == nil || at.Incomplete) && len(h.Packs) > 0 {
+		return max(h.State.End, h.Packs[len(h.Packs)-1].End)
+	}
+	return max(h.State.End, at.GetStart())
 }
 
 // addAbandoned records the listed offsets at which this cluster's log has no records, or may have other ones. Its own
@@ -140,15 +150,30 @@ func (t *historyTakeOver) collectPacks(
 	if !t.isOwnCluster {
 		return h, nil // a restored cluster has other records at the same offsets
 	}
+	trusted := t.chooseBranches(known, other.State)
+	if trusted == known {
+		other.Packs = archive.WithoutAbandoned(other.Packs, known)
+	}
 	if t.isRecovered {
 		h, other = other, h
 	}
 	unlisted, err := t.newest.UnlistedPacks(ctx, t.stored, id, t.keyID)
+	unlisted = archive.WithoutAbandoned(unlisted, trusted)
+	retired := archive.WithoutAbandoned(t.newest.RetiredPacks(id), trusted)
 	needed := archive.Range{First: known.GetStart(), End: known.GetEnd()}
 	if !t.isRecovered {
 		h = h.Fill(archive.Range{First: other.State.GetStart(), End: math.MaxInt64}, other.Packs)
 	}
-	return h.Fill(needed, other.Packs).Fill(allOffsets, unlisted).Fill(needed, t.newest.RetiredPacks(id)), err
+	return h.Fill(needed, other.Packs).Fill(allOffsets, unlisted).Fill(needed, retired), err
+}
+
+// chooseBranches returns the state whose branches are this cluster's. The arguments are those of chooseState.
+func (t *historyTakeOver) chooseBranches(known, listed *archivepb.HistoryState) *archivepb.HistoryState {
+	isKnownLater := archive.DecodeHistoryState(known).Branches.DescendsFrom(archive.DecodeHistoryState(listed).Branches)
+	if known == nil || (t.isRecovered && !isKnownLater) {
+		return listed
+	}
+	return known
 }
 
 // chooseState returns the range that the cluster serves, or nil if the history does not continue into its log. known is
@@ -176,6 +201,7 @@ func (t *historyTakeOver) chooseState(
 		// A higher start may be the deletion of a copy of the cluster.
 		state.Start = min(state.Start, known.Start)
 	}
+	state.Branches = t.chooseBranches(known, listed).Branches
 	// The leader uploads again what it still has, because it may have continued without the archive.
 	if !at.Incomplete {
 		state.Start = min(state.Start, at.End)
@@ -220,11 +246,16 @@ func (w *writer) commitHistories(ctx context.Context, t *historyTakeOver) error 
 	var changes []*metapb.HistoryChange
 	states := map[ident.TopicPartition]*archivepb.HistoryState{}
 	for _, h := range t.claimed {
-		if s := h.State; !isSameHistory(s, historyStateIn(t.image, h.ID)) {
-			adopted := metadata.History{Start: s.Start, End: s.End, EndEpoch: s.EndEpoch, UndeletedMS: s.UndeletedMs}
-			changes = append(changes, metadata.NewHistoryChange(metapb.HistoryChange_ADOPT, h.ID, adopted))
-			states[h.ID] = s
+		// An unchanged range is not written, because that could undo a concurrent deletion.
+		kind, forked := metapb.HistoryChange_FORK, historyStateIn(t.image, h.ID)
+		if forked != nil {
+			forked.Branches = h.State.Branches
 		}
+		if !isSameHistory(h.State, forked) {
+			kind = metapb.HistoryChange_ADOPT
+			states[h.ID] = h.State
+		}
+		changes = append(changes, metadata.NewHistoryChange(kind, h.ID, archive.DecodeHistoryState(h.State)))
 	}
 	if err := w.ChangeHistories(ctx, changes); err != nil {
 		return err

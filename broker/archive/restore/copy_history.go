@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -21,13 +22,17 @@ type HistoryWriter struct {
 	plan    *Plan
 	store   store.Store
 	keyID   uint64
+	branch  uint32 // the ID of the branch that the restore begins
 	builder archive.HistoryBuilder
 	written map[ident.TopicPartition][]*archivepb.HistoryPack // lets a call continue after an error
 }
 
 // NewHistoryWriter returns a writer for a store. keyID is the first of store.KeyIDs.
 func (p *Plan) NewHistoryWriter(s store.Store, keyID uint64) *HistoryWriter {
-	return &HistoryWriter{plan: p, store: s, keyID: keyID, written: map[ident.TopicPartition][]*archivepb.HistoryPack{}}
+	return &HistoryWriter{
+		plan: p, store: s, keyID: keyID, branch: metadata.NewBranch(0).ID,
+		written: map[ident.TopicPartition][]*archivepb.HistoryPack{},
+	}
 }
 
 // Keep returns the history of a partition for the archive that already has its packs. It writes only the empty batches
@@ -43,7 +48,7 @@ func (w *HistoryWriter) Keep(ctx context.Context, part *Partition) (archive.Hist
 	}
 	packs := slices.Concat(part.history.Packs, w.written[id])
 	slices.SortFunc(packs, func(a, b *archivepb.HistoryPack) int { return cmp.Compare(a.First, b.First) })
-	return newHistory(id, part, packs), nil
+	return w.newHistory(id, part, packs), nil
 }
 
 // Resume makes Copy continue after the packs that an earlier copy has left, as far as they have no hole.
@@ -83,7 +88,7 @@ func (w *HistoryWriter) Copy(
 	if err == nil {
 		err = w.completeUpTo(ctx, id, part.LocalStart)
 	}
-	return newHistory(id, part, w.written[id]), err
+	return w.newHistory(id, part, w.written[id]), err
 }
 
 // completeUpTo puts the open pack, and then empty batches for the offsets that the packs lack before end.
@@ -115,7 +120,7 @@ func (w *HistoryWriter) putPack(ctx context.Context, id ident.TopicPartition) er
 	if w.builder.IsEmpty() {
 		return nil
 	}
-	pack, err := w.builder.Put(ctx, w.store, w.keyID)
+	pack, err := w.builder.Put(ctx, w.store, w.keyID, w.branch)
 	if err != nil {
 		return err
 	}
@@ -127,13 +132,16 @@ func (w *HistoryWriter) putPack(ctx context.Context, id ident.TopicPartition) er
 	return nil
 }
 
-func newHistory(id ident.TopicPartition, part *Partition, packs []*archivepb.HistoryPack) archive.History {
+func (w *HistoryWriter) newHistory(
+	id ident.TopicPartition, part *Partition, packs []*archivepb.HistoryPack,
+) archive.History {
 	h := archive.History{ID: id, Packs: packs}
 	if len(packs) > 0 {
 		h.State = &archivepb.HistoryState{
 			Start: packs[0].First, End: part.LocalStart, EndEpoch: h.EpochAt(part.LocalStart - 1),
-			UndeletedMs: part.history.State.UndeletedMs,
+			UndeletedMs: part.history.State.UndeletedMs, Branches: part.history.State.Branches,
 		}
+		h.State = h.Fork(metadata.Branch{ID: w.branch, From: part.LocalStart})
 	}
 	return h
 }

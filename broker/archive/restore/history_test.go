@@ -45,7 +45,7 @@ func newTieredSource(t *testing.T, hasHole bool) (s *source, secondPack string) 
 	for i, r := range []archive.Range{{End: 4}, {First: 4, End: 7}, {First: 7, End: 11}} {
 		var b archive.HistoryBuilder
 		must(0, b.Add(all.Clip(r)))
-		pack := must(b.Put(t.Context(), s.store, 0))
+		pack := must(b.Put(t.Context(), s.store, 0, 0))
 		if i == 1 {
 			secondPack = pack.Name
 		}

@@ -113,7 +113,7 @@ func (j *restoreJob) adoptHistories(ctx context.Context, all []archive.History) 
 	var changes []*metapb.HistoryChange
 	for _, h := range all {
 		if s := h.State; s != nil {
-			state := metadata.History{Start: s.Start, End: s.End, EndEpoch: s.EndEpoch, UndeletedMS: s.UndeletedMs}
+			state := archive.DecodeHistoryState(s)
 			changes = append(changes, metadata.NewHistoryChange(metapb.HistoryChange_ADOPT, h.ID, state))
 		}
 	}

@@ -2,6 +2,8 @@ package tiering_test
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archiver"
+	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/archive/store/storetest"
 	"chronik.dev/chronik/broker/archive/tiering"
 )
@@ -294,4 +297,38 @@ func TestTakeOverAfterRollbackStatesLoss(t *testing.T) {
 		f.must(f.takeOver(0))
 		f.expect(0, "0 1")
 	})
+}
+
+// The abandoned records have the same offsets and leader epochs as the right ones, so only the branch shows them.
+func TestTakeOverRejectsAbandonedBranch(t *testing.T) {
+	for name, keepsManifests := range map[string]bool{"old copy": true, "no manifests": false} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, tiered, func(f *fixture) {
+				f.write(1, 0)
+				f.awaitRemote()
+				f.rollBackAfter(func() {
+					f.restart()
+					f.leader().Write("t", time.Now(), 0, "abandoned=")
+					f.awaitRemote()
+				})
+				old := storetest.NewMemory()
+				for _, name := range f.objects("") {
+					if keepsManifests || strings.HasPrefix(name, "history/") {
+						data, err := f.store.Get(f.Context(), name, 0, store.ToEnd)
+						f.must(errors.Join(err, old.Put(f.Context(), name, data)))
+					}
+				}
+				f.write(1, 0)
+				f.must(f.takeOver(1))
+				f.awaitRemote()
+				f.useStore(old)
+				f.restart()
+				if f.takeOver(0) == nil {
+					f.Fatal("the take-over has listed the abandoned record in place of the lost one")
+				}
+				f.must(f.takeOver(1))
+				f.expectError(1, kerr.KafkaStorageError)
+			})
+		})
+	}
 }

@@ -46,8 +46,9 @@ type Keeper struct {
 
 // progress is what a leader remembers of a partition during one leader epoch.
 type progress struct {
-	log   *partition.Log
-	epoch int32
+	log    *partition.Log
+	epoch  int32
+	branch uint32
 	// firstSeenMs has the segments whose timestamps were in the future, by their ends.
 	firstSeenMs map[int64]int64
 	uploadProgress
@@ -234,8 +235,9 @@ func (r *round) listTasks() (tasks map[ident.TopicPartition]*task, ok bool) {
 		}
 		t := &task{round: r, id: id, topic: topic, settings: r.Meta.Config().Topic(topic.Configs)}
 		t.state, t.exists = r.image.Archive.Histories[id]
-		if p == nil || p.log != l || p.epoch != assigned.LeaderEpoch || !t.exists {
-			p = &progress{log: l, epoch: assigned.LeaderEpoch}
+		branch := t.state.Branches.CurrentID()
+		if p == nil || p.log != l || p.epoch != assigned.LeaderEpoch || p.branch != branch || !t.exists {
+			p = &progress{log: l, epoch: assigned.LeaderEpoch, branch: branch}
 		}
 		r.led[id] = p
 		t.progress = p
@@ -342,7 +344,7 @@ func (t *task) listedUpTo(r archive.Range) int64 { return min(t.head.Reach(r), t
 // putPack uploads the builder's pack, and has it listed.
 func (t *task) putPack(isRepair bool) (*archivepb.HistoryPack, error) {
 	defer t.builder.Reset()
-	pack, err := t.builder.Put(t.ctx, t.archiver.Store, t.archiver.KeyIDs()[0])
+	pack, err := t.builder.Put(t.ctx, t.archiver.Store, t.archiver.KeyIDs()[0], t.branch)
 	if err != nil {
 		return nil, err
 	}

@@ -112,25 +112,27 @@ const (
 	HistoryChange_UNDELETE HistoryChange_Kind = 4 // lowers the start from end to start, and completes the undelete
 	HistoryChange_END      HistoryChange_Kind = 5 // removes an empty history
 	// Any node makes these changes.
-	HistoryChange_REQUEST_UNDELETE HistoryChange_Kind = 6 // from start on
-	HistoryChange_ADOPT            HistoryChange_Kind = 7 // sets the history, in a restore or a take-over
-	HistoryChange_DISCARD          HistoryChange_Kind = 8 // ends a history that only the archive's catalog has
-	HistoryChange_FORGET           HistoryChange_Kind = 9 // a manifest has recorded the end
+	HistoryChange_REQUEST_UNDELETE HistoryChange_Kind = 6  // from start on
+	HistoryChange_ADOPT            HistoryChange_Kind = 7  // sets the history, in a restore or a take-over
+	HistoryChange_DISCARD          HistoryChange_Kind = 8  // ends a history that only the archive's catalog has
+	HistoryChange_FORGET           HistoryChange_Kind = 9  // a manifest has recorded the end
+	HistoryChange_FORK             HistoryChange_Kind = 10 // sets the branches, in a take-over
 )
 
 // Enum value maps for HistoryChange_Kind.
 var (
 	HistoryChange_Kind_name = map[int32]string{
-		0: "UNSPECIFIED",
-		1: "BEGIN",
-		2: "DELETE",
-		3: "EXTEND",
-		4: "UNDELETE",
-		5: "END",
-		6: "REQUEST_UNDELETE",
-		7: "ADOPT",
-		8: "DISCARD",
-		9: "FORGET",
+		0:  "UNSPECIFIED",
+		1:  "BEGIN",
+		2:  "DELETE",
+		3:  "EXTEND",
+		4:  "UNDELETE",
+		5:  "END",
+		6:  "REQUEST_UNDELETE",
+		7:  "ADOPT",
+		8:  "DISCARD",
+		9:  "FORGET",
+		10: "FORK",
 	}
 	HistoryChange_Kind_value = map[string]int32{
 		"UNSPECIFIED":      0,
@@ -143,6 +145,7 @@ var (
 		"ADOPT":            7,
 		"DISCARD":          8,
 		"FORGET":           9,
+		"FORK":             10,
 	}
 )
 
@@ -170,7 +173,7 @@ func (x HistoryChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistoryChange_Kind.Descriptor instead.
 func (HistoryChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{64, 0}
+	return file_metadata_proto_rawDescGZIP(), []int{65, 0}
 }
 
 // Command is one Raft entry.
@@ -5046,6 +5049,7 @@ type History struct {
 	End           int64                  `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
 	EndEpoch      int32                  `protobuf:"zigzag32,5,opt,name=end_epoch,json=endEpoch,proto3" json:"end_epoch,omitempty"`        // of offset end-1, or -1 if the range is empty
 	UndeletedMs   int64                  `protobuf:"varint,6,opt,name=undeleted_ms,json=undeletedMs,proto3" json:"undeleted_ms,omitempty"` // when an undelete last ended, or 0
+	Branches      []*Branch              `protobuf:"bytes,7,rep,name=branches,proto3" json:"branches,omitempty"`                           // oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5122,6 +5126,66 @@ func (x *History) GetUndeletedMs() int64 {
 	return 0
 }
 
+func (x *History) GetBranches() []*Branch {
+	if x != nil {
+		return x.Branches
+	}
+	return nil
+}
+
+// Branch is the part of a history's life between two restores or take-overs.
+type Branch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"fixed32,1,opt,name=id,proto3" json:"id,omitempty"`
+	From          int64                  `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // it shares the offsets below with the previous branch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Branch) Reset() {
+	*x = Branch{}
+	mi := &file_metadata_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Branch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Branch) ProtoMessage() {}
+
+func (x *Branch) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Branch.ProtoReflect.Descriptor instead.
+func (*Branch) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *Branch) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Branch) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
 // Undelete asks the leader of a partition to make the deleted records from an offset on readable again.
 type Undelete struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5134,7 +5198,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5146,7 +5210,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[61]
+	mi := &file_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5159,7 +5223,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{61}
+	return file_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Undelete) GetTopicId() []byte {
@@ -5195,7 +5259,7 @@ type EndedHistory struct {
 
 func (x *EndedHistory) Reset() {
 	*x = EndedHistory{}
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5271,7 @@ func (x *EndedHistory) String() string {
 func (*EndedHistory) ProtoMessage() {}
 
 func (x *EndedHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[62]
+	mi := &file_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5284,7 @@ func (x *EndedHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedHistory.ProtoReflect.Descriptor instead.
 func (*EndedHistory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{62}
+	return file_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *EndedHistory) GetTopicId() []byte {
@@ -5254,7 +5318,7 @@ type ChangeHistories struct {
 
 func (x *ChangeHistories) Reset() {
 	*x = ChangeHistories{}
-	mi := &file_metadata_proto_msgTypes[63]
+	mi := &file_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5266,7 +5330,7 @@ func (x *ChangeHistories) String() string {
 func (*ChangeHistories) ProtoMessage() {}
 
 func (x *ChangeHistories) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[63]
+	mi := &file_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5279,7 +5343,7 @@ func (x *ChangeHistories) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHistories.ProtoReflect.Descriptor instead.
 func (*ChangeHistories) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{63}
+	return file_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ChangeHistories) GetChanges() []*HistoryChange {
@@ -5301,7 +5365,7 @@ type HistoryChange struct {
 
 func (x *HistoryChange) Reset() {
 	*x = HistoryChange{}
-	mi := &file_metadata_proto_msgTypes[64]
+	mi := &file_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5313,7 +5377,7 @@ func (x *HistoryChange) String() string {
 func (*HistoryChange) ProtoMessage() {}
 
 func (x *HistoryChange) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[64]
+	mi := &file_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5326,7 +5390,7 @@ func (x *HistoryChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryChange.ProtoReflect.Descriptor instead.
 func (*HistoryChange) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{64}
+	return file_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *HistoryChange) GetKind() HistoryChange_Kind {
@@ -5369,7 +5433,7 @@ type SetMirror struct {
 
 func (x *SetMirror) Reset() {
 	*x = SetMirror{}
-	mi := &file_metadata_proto_msgTypes[65]
+	mi := &file_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5381,7 +5445,7 @@ func (x *SetMirror) String() string {
 func (*SetMirror) ProtoMessage() {}
 
 func (x *SetMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[65]
+	mi := &file_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5394,7 +5458,7 @@ func (x *SetMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMirror.ProtoReflect.Descriptor instead.
 func (*SetMirror) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{65}
+	return file_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetMirror) GetSource() string {
@@ -5477,7 +5541,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_metadata_proto_msgTypes[66]
+	mi := &file_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5553,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[66]
+	mi := &file_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +5566,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{66}
+	return file_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *StopMirror) GetReverted() bool {
@@ -5526,7 +5590,7 @@ type SwitchMirror struct {
 
 func (x *SwitchMirror) Reset() {
 	*x = SwitchMirror{}
-	mi := &file_metadata_proto_msgTypes[67]
+	mi := &file_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5538,7 +5602,7 @@ func (x *SwitchMirror) String() string {
 func (*SwitchMirror) ProtoMessage() {}
 
 func (x *SwitchMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[67]
+	mi := &file_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5551,7 +5615,7 @@ func (x *SwitchMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchMirror.ProtoReflect.Descriptor instead.
 func (*SwitchMirror) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{67}
+	return file_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SwitchMirror) GetTopicIds() [][]byte {
@@ -5600,7 +5664,7 @@ type RaiseMirrorEpoch struct {
 
 func (x *RaiseMirrorEpoch) Reset() {
 	*x = RaiseMirrorEpoch{}
-	mi := &file_metadata_proto_msgTypes[68]
+	mi := &file_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5612,7 +5676,7 @@ func (x *RaiseMirrorEpoch) String() string {
 func (*RaiseMirrorEpoch) ProtoMessage() {}
 
 func (x *RaiseMirrorEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[68]
+	mi := &file_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5625,7 +5689,7 @@ func (x *RaiseMirrorEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseMirrorEpoch.ProtoReflect.Descriptor instead.
 func (*RaiseMirrorEpoch) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{68}
+	return file_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RaiseMirrorEpoch) GetTopicId() []byte {
@@ -5654,7 +5718,7 @@ type StopMirrorPartitions struct {
 
 func (x *StopMirrorPartitions) Reset() {
 	*x = StopMirrorPartitions{}
-	mi := &file_metadata_proto_msgTypes[69]
+	mi := &file_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5666,7 +5730,7 @@ func (x *StopMirrorPartitions) String() string {
 func (*StopMirrorPartitions) ProtoMessage() {}
 
 func (x *StopMirrorPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[69]
+	mi := &file_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5679,7 +5743,7 @@ func (x *StopMirrorPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirrorPartitions.ProtoReflect.Descriptor instead.
 func (*StopMirrorPartitions) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{69}
+	return file_metadata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *StopMirrorPartitions) GetTopicId() []byte {
@@ -5717,7 +5781,7 @@ type MirrorStop struct {
 
 func (x *MirrorStop) Reset() {
 	*x = MirrorStop{}
-	mi := &file_metadata_proto_msgTypes[70]
+	mi := &file_metadata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +5793,7 @@ func (x *MirrorStop) String() string {
 func (*MirrorStop) ProtoMessage() {}
 
 func (x *MirrorStop) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[70]
+	mi := &file_metadata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +5806,7 @@ func (x *MirrorStop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorStop.ProtoReflect.Descriptor instead.
 func (*MirrorStop) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{70}
+	return file_metadata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *MirrorStop) GetPartition() uint32 {
@@ -5787,7 +5851,7 @@ type MoveGroups struct {
 
 func (x *MoveGroups) Reset() {
 	*x = MoveGroups{}
-	mi := &file_metadata_proto_msgTypes[71]
+	mi := &file_metadata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +5863,7 @@ func (x *MoveGroups) String() string {
 func (*MoveGroups) ProtoMessage() {}
 
 func (x *MoveGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[71]
+	mi := &file_metadata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +5876,7 @@ func (x *MoveGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveGroups.ProtoReflect.Descriptor instead.
 func (*MoveGroups) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{71}
+	return file_metadata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *MoveGroups) GetGroups() []string {
@@ -5863,7 +5927,7 @@ type GroupClaims struct {
 
 func (x *GroupClaims) Reset() {
 	*x = GroupClaims{}
-	mi := &file_metadata_proto_msgTypes[72]
+	mi := &file_metadata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5875,7 +5939,7 @@ func (x *GroupClaims) String() string {
 func (*GroupClaims) ProtoMessage() {}
 
 func (x *GroupClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[72]
+	mi := &file_metadata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5888,7 +5952,7 @@ func (x *GroupClaims) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupClaims.ProtoReflect.Descriptor instead.
 func (*GroupClaims) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{72}
+	return file_metadata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GroupClaims) GetGroup() string {
@@ -5929,7 +5993,7 @@ type TopicClaims struct {
 
 func (x *TopicClaims) Reset() {
 	*x = TopicClaims{}
-	mi := &file_metadata_proto_msgTypes[73]
+	mi := &file_metadata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6005,7 @@ func (x *TopicClaims) String() string {
 func (*TopicClaims) ProtoMessage() {}
 
 func (x *TopicClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[73]
+	mi := &file_metadata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6018,7 @@ func (x *TopicClaims) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicClaims.ProtoReflect.Descriptor instead.
 func (*TopicClaims) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{73}
+	return file_metadata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TopicClaims) GetTopicId() []byte {
@@ -5981,7 +6045,7 @@ type PartitionOffset struct {
 
 func (x *PartitionOffset) Reset() {
 	*x = PartitionOffset{}
-	mi := &file_metadata_proto_msgTypes[74]
+	mi := &file_metadata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6057,7 @@ func (x *PartitionOffset) String() string {
 func (*PartitionOffset) ProtoMessage() {}
 
 func (x *PartitionOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[74]
+	mi := &file_metadata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6006,7 +6070,7 @@ func (x *PartitionOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOffset.ProtoReflect.Descriptor instead.
 func (*PartitionOffset) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{74}
+	return file_metadata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PartitionOffset) GetPartition() uint32 {
@@ -6033,7 +6097,7 @@ type ForgetTopics struct {
 
 func (x *ForgetTopics) Reset() {
 	*x = ForgetTopics{}
-	mi := &file_metadata_proto_msgTypes[75]
+	mi := &file_metadata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6045,7 +6109,7 @@ func (x *ForgetTopics) String() string {
 func (*ForgetTopics) ProtoMessage() {}
 
 func (x *ForgetTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[75]
+	mi := &file_metadata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6058,7 +6122,7 @@ func (x *ForgetTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetTopics.ProtoReflect.Descriptor instead.
 func (*ForgetTopics) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{75}
+	return file_metadata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ForgetTopics) GetTopicIds() [][]byte {
@@ -6082,7 +6146,7 @@ type DepartedTopic struct {
 
 func (x *DepartedTopic) Reset() {
 	*x = DepartedTopic{}
-	mi := &file_metadata_proto_msgTypes[76]
+	mi := &file_metadata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6094,7 +6158,7 @@ func (x *DepartedTopic) String() string {
 func (*DepartedTopic) ProtoMessage() {}
 
 func (x *DepartedTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[76]
+	mi := &file_metadata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6107,7 +6171,7 @@ func (x *DepartedTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartedTopic.ProtoReflect.Descriptor instead.
 func (*DepartedTopic) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{76}
+	return file_metadata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DepartedTopic) GetId() []byte {
@@ -6158,7 +6222,7 @@ type CopyAccess struct {
 
 func (x *CopyAccess) Reset() {
 	*x = CopyAccess{}
-	mi := &file_metadata_proto_msgTypes[77]
+	mi := &file_metadata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6170,7 +6234,7 @@ func (x *CopyAccess) String() string {
 func (*CopyAccess) ProtoMessage() {}
 
 func (x *CopyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[77]
+	mi := &file_metadata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6183,7 +6247,7 @@ func (x *CopyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyAccess.ProtoReflect.Descriptor instead.
 func (*CopyAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{77}
+	return file_metadata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CopyAccess) GetAcls() *ChangeAcls {
@@ -6234,7 +6298,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_metadata_proto_msgTypes[78]
+	mi := &file_metadata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6246,7 +6310,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[78]
+	mi := &file_metadata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6259,7 +6323,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{78}
+	return file_metadata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Link) GetSettings() *SetMirror {
@@ -6357,7 +6421,7 @@ type TopicMirror struct {
 
 func (x *TopicMirror) Reset() {
 	*x = TopicMirror{}
-	mi := &file_metadata_proto_msgTypes[79]
+	mi := &file_metadata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6369,7 +6433,7 @@ func (x *TopicMirror) String() string {
 func (*TopicMirror) ProtoMessage() {}
 
 func (x *TopicMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[79]
+	mi := &file_metadata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6382,7 +6446,7 @@ func (x *TopicMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicMirror.ProtoReflect.Descriptor instead.
 func (*TopicMirror) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{79}
+	return file_metadata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TopicMirror) GetState() uint32 {
@@ -6844,14 +6908,18 @@ const file_metadata_proto_rawDesc = "" +
 	"\tgap_count\x18\x06 \x01(\x04R\bgapCount\x12:\n" +
 	"\thistories\x18\a \x03(\v2\x1c.chronik.metadata.v1.HistoryR\thistories\x12;\n" +
 	"\tundeletes\x18\b \x03(\v2\x1d.chronik.metadata.v1.UndeleteR\tundeletes\x12J\n" +
-	"\x0fended_histories\x18\t \x03(\v2!.chronik.metadata.v1.EndedHistoryR\x0eendedHistories\"\xaa\x01\n" +
+	"\x0fended_histories\x18\t \x03(\v2!.chronik.metadata.v1.EndedHistoryR\x0eendedHistories\"\xe3\x01\n" +
 	"\aHistory\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x04 \x01(\x03R\x03end\x12\x1b\n" +
 	"\tend_epoch\x18\x05 \x01(\x11R\bendEpoch\x12!\n" +
-	"\fundeleted_ms\x18\x06 \x01(\x03R\vundeletedMs\"Y\n" +
+	"\fundeleted_ms\x18\x06 \x01(\x03R\vundeletedMs\x127\n" +
+	"\bbranches\x18\a \x03(\v2\x1b.chronik.metadata.v1.BranchR\bbranches\",\n" +
+	"\x06Branch\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\aR\x02id\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x03R\x04from\"Y\n" +
 	"\bUndelete\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
@@ -6861,11 +6929,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06purged\x18\x03 \x01(\bR\x06purged\"O\n" +
 	"\x0fChangeHistories\x12<\n" +
-	"\achanges\x18\x01 \x03(\v2\".chronik.metadata.v1.HistoryChangeR\achanges\"\xb5\x02\n" +
+	"\achanges\x18\x01 \x03(\v2\".chronik.metadata.v1.HistoryChangeR\achanges\"\xbf\x02\n" +
 	"\rHistoryChange\x12;\n" +
 	"\x04kind\x18\x01 \x01(\x0e2'.chronik.metadata.v1.HistoryChange.KindR\x04kind\x126\n" +
 	"\ahistory\x18\x02 \x01(\v2\x1c.chronik.metadata.v1.HistoryR\ahistory\x12!\n" +
-	"\fleader_epoch\x18\x03 \x01(\rR\vleaderEpoch\"\x8b\x01\n" +
+	"\fleader_epoch\x18\x03 \x01(\rR\vleaderEpoch\"\x95\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05BEGIN\x10\x01\x12\n" +
@@ -6879,7 +6947,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05ADOPT\x10\a\x12\v\n" +
 	"\aDISCARD\x10\b\x12\n" +
 	"\n" +
-	"\x06FORGET\x10\t\"\xe8\x02\n" +
+	"\x06FORGET\x10\t\x12\b\n" +
+	"\x04FORK\x10\n" +
+	"\"\xe8\x02\n" +
 	"\tSetMirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12*\n" +
 	"\x11source_cluster_id\x18\x02 \x01(\tR\x0fsourceClusterId\x12\x16\n" +
@@ -7001,7 +7071,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_metadata_proto_goTypes = []any{
 	(Verdict)(0),                 // 0: chronik.metadata.v1.Verdict
 	(HistoryChange_Kind)(0),      // 1: chronik.metadata.v1.HistoryChange.Kind
@@ -7066,25 +7136,26 @@ var file_metadata_proto_goTypes = []any{
 	(*ArchiveGap)(nil),           // 60: chronik.metadata.v1.ArchiveGap
 	(*Archive)(nil),              // 61: chronik.metadata.v1.Archive
 	(*History)(nil),              // 62: chronik.metadata.v1.History
-	(*Undelete)(nil),             // 63: chronik.metadata.v1.Undelete
-	(*EndedHistory)(nil),         // 64: chronik.metadata.v1.EndedHistory
-	(*ChangeHistories)(nil),      // 65: chronik.metadata.v1.ChangeHistories
-	(*HistoryChange)(nil),        // 66: chronik.metadata.v1.HistoryChange
-	(*SetMirror)(nil),            // 67: chronik.metadata.v1.SetMirror
-	(*StopMirror)(nil),           // 68: chronik.metadata.v1.StopMirror
-	(*SwitchMirror)(nil),         // 69: chronik.metadata.v1.SwitchMirror
-	(*RaiseMirrorEpoch)(nil),     // 70: chronik.metadata.v1.RaiseMirrorEpoch
-	(*StopMirrorPartitions)(nil), // 71: chronik.metadata.v1.StopMirrorPartitions
-	(*MirrorStop)(nil),           // 72: chronik.metadata.v1.MirrorStop
-	(*MoveGroups)(nil),           // 73: chronik.metadata.v1.MoveGroups
-	(*GroupClaims)(nil),          // 74: chronik.metadata.v1.GroupClaims
-	(*TopicClaims)(nil),          // 75: chronik.metadata.v1.TopicClaims
-	(*PartitionOffset)(nil),      // 76: chronik.metadata.v1.PartitionOffset
-	(*ForgetTopics)(nil),         // 77: chronik.metadata.v1.ForgetTopics
-	(*DepartedTopic)(nil),        // 78: chronik.metadata.v1.DepartedTopic
-	(*CopyAccess)(nil),           // 79: chronik.metadata.v1.CopyAccess
-	(*Link)(nil),                 // 80: chronik.metadata.v1.Link
-	(*TopicMirror)(nil),          // 81: chronik.metadata.v1.TopicMirror
+	(*Branch)(nil),               // 63: chronik.metadata.v1.Branch
+	(*Undelete)(nil),             // 64: chronik.metadata.v1.Undelete
+	(*EndedHistory)(nil),         // 65: chronik.metadata.v1.EndedHistory
+	(*ChangeHistories)(nil),      // 66: chronik.metadata.v1.ChangeHistories
+	(*HistoryChange)(nil),        // 67: chronik.metadata.v1.HistoryChange
+	(*SetMirror)(nil),            // 68: chronik.metadata.v1.SetMirror
+	(*StopMirror)(nil),           // 69: chronik.metadata.v1.StopMirror
+	(*SwitchMirror)(nil),         // 70: chronik.metadata.v1.SwitchMirror
+	(*RaiseMirrorEpoch)(nil),     // 71: chronik.metadata.v1.RaiseMirrorEpoch
+	(*StopMirrorPartitions)(nil), // 72: chronik.metadata.v1.StopMirrorPartitions
+	(*MirrorStop)(nil),           // 73: chronik.metadata.v1.MirrorStop
+	(*MoveGroups)(nil),           // 74: chronik.metadata.v1.MoveGroups
+	(*GroupClaims)(nil),          // 75: chronik.metadata.v1.GroupClaims
+	(*TopicClaims)(nil),          // 76: chronik.metadata.v1.TopicClaims
+	(*PartitionOffset)(nil),      // 77: chronik.metadata.v1.PartitionOffset
+	(*ForgetTopics)(nil),         // 78: chronik.metadata.v1.ForgetTopics
+	(*DepartedTopic)(nil),        // 79: chronik.metadata.v1.DepartedTopic
+	(*CopyAccess)(nil),           // 80: chronik.metadata.v1.CopyAccess
+	(*Link)(nil),                 // 81: chronik.metadata.v1.Link
+	(*TopicMirror)(nil),          // 82: chronik.metadata.v1.TopicMirror
 }
 var file_metadata_proto_depIdxs = []int32{
 	3,   // 0: chronik.metadata.v1.Command.init_cluster:type_name -> chronik.metadata.v1.InitCluster
@@ -7115,15 +7186,15 @@ var file_metadata_proto_depIdxs = []int32{
 	8,   // 25: chronik.metadata.v1.Command.hide_topic:type_name -> chronik.metadata.v1.HideTopic
 	9,   // 26: chronik.metadata.v1.Command.reveal_topic:type_name -> chronik.metadata.v1.RevealTopic
 	10,  // 27: chronik.metadata.v1.Command.age_trash:type_name -> chronik.metadata.v1.AgeTrash
-	67,  // 28: chronik.metadata.v1.Command.set_mirror:type_name -> chronik.metadata.v1.SetMirror
-	68,  // 29: chronik.metadata.v1.Command.stop_mirror:type_name -> chronik.metadata.v1.StopMirror
-	69,  // 30: chronik.metadata.v1.Command.switch_mirror:type_name -> chronik.metadata.v1.SwitchMirror
-	70,  // 31: chronik.metadata.v1.Command.raise_mirror_epoch:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
-	71,  // 32: chronik.metadata.v1.Command.stop_mirror_partitions:type_name -> chronik.metadata.v1.StopMirrorPartitions
-	73,  // 33: chronik.metadata.v1.Command.move_groups:type_name -> chronik.metadata.v1.MoveGroups
-	79,  // 34: chronik.metadata.v1.Command.copy_access:type_name -> chronik.metadata.v1.CopyAccess
-	77,  // 35: chronik.metadata.v1.Command.forget_topics:type_name -> chronik.metadata.v1.ForgetTopics
-	65,  // 36: chronik.metadata.v1.Command.change_histories:type_name -> chronik.metadata.v1.ChangeHistories
+	68,  // 28: chronik.metadata.v1.Command.set_mirror:type_name -> chronik.metadata.v1.SetMirror
+	69,  // 29: chronik.metadata.v1.Command.stop_mirror:type_name -> chronik.metadata.v1.StopMirror
+	70,  // 30: chronik.metadata.v1.Command.switch_mirror:type_name -> chronik.metadata.v1.SwitchMirror
+	71,  // 31: chronik.metadata.v1.Command.raise_mirror_epoch:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
+	72,  // 32: chronik.metadata.v1.Command.stop_mirror_partitions:type_name -> chronik.metadata.v1.StopMirrorPartitions
+	74,  // 33: chronik.metadata.v1.Command.move_groups:type_name -> chronik.metadata.v1.MoveGroups
+	80,  // 34: chronik.metadata.v1.Command.copy_access:type_name -> chronik.metadata.v1.CopyAccess
+	78,  // 35: chronik.metadata.v1.Command.forget_topics:type_name -> chronik.metadata.v1.ForgetTopics
+	66,  // 36: chronik.metadata.v1.Command.change_histories:type_name -> chronik.metadata.v1.ChangeHistories
 	5,   // 37: chronik.metadata.v1.CreateTopic.partitions:type_name -> chronik.metadata.v1.Assignment
 	6,   // 38: chronik.metadata.v1.CreateTopic.configs:type_name -> chronik.metadata.v1.Config
 	43,  // 39: chronik.metadata.v1.CreateTopic.feed:type_name -> chronik.metadata.v1.Feed
@@ -7164,13 +7235,13 @@ var file_metadata_proto_depIdxs = []int32{
 	37,  // 74: chronik.metadata.v1.Snapshot.quotas:type_name -> chronik.metadata.v1.QuotaChange
 	61,  // 75: chronik.metadata.v1.Snapshot.archive:type_name -> chronik.metadata.v1.Archive
 	41,  // 76: chronik.metadata.v1.Snapshot.restore:type_name -> chronik.metadata.v1.BeginRestore
-	80,  // 77: chronik.metadata.v1.Snapshot.link:type_name -> chronik.metadata.v1.Link
-	80,  // 78: chronik.metadata.v1.Snapshot.former_link:type_name -> chronik.metadata.v1.Link
+	81,  // 77: chronik.metadata.v1.Snapshot.link:type_name -> chronik.metadata.v1.Link
+	81,  // 78: chronik.metadata.v1.Snapshot.former_link:type_name -> chronik.metadata.v1.Link
 	6,   // 79: chronik.metadata.v1.Topic.configs:type_name -> chronik.metadata.v1.Config
 	50,  // 80: chronik.metadata.v1.Topic.partitions:type_name -> chronik.metadata.v1.Partition
 	43,  // 81: chronik.metadata.v1.Topic.feed:type_name -> chronik.metadata.v1.Feed
 	49,  // 82: chronik.metadata.v1.Topic.hidden:type_name -> chronik.metadata.v1.Hidden
-	81,  // 83: chronik.metadata.v1.Topic.mirror:type_name -> chronik.metadata.v1.TopicMirror
+	82,  // 83: chronik.metadata.v1.Topic.mirror:type_name -> chronik.metadata.v1.TopicMirror
 	14,  // 84: chronik.metadata.v1.Broker.listeners:type_name -> chronik.metadata.v1.Endpoint
 	15,  // 85: chronik.metadata.v1.Broker.damaged:type_name -> chronik.metadata.v1.DamagedRange
 	6,   // 86: chronik.metadata.v1.BrokerConfigs.configs:type_name -> chronik.metadata.v1.Config
@@ -7181,34 +7252,35 @@ var file_metadata_proto_depIdxs = []int32{
 	60,  // 91: chronik.metadata.v1.AddArchiveGaps.gaps:type_name -> chronik.metadata.v1.ArchiveGap
 	60,  // 92: chronik.metadata.v1.Archive.gaps:type_name -> chronik.metadata.v1.ArchiveGap
 	62,  // 93: chronik.metadata.v1.Archive.histories:type_name -> chronik.metadata.v1.History
-	63,  // 94: chronik.metadata.v1.Archive.undeletes:type_name -> chronik.metadata.v1.Undelete
-	64,  // 95: chronik.metadata.v1.Archive.ended_histories:type_name -> chronik.metadata.v1.EndedHistory
-	66,  // 96: chronik.metadata.v1.ChangeHistories.changes:type_name -> chronik.metadata.v1.HistoryChange
-	1,   // 97: chronik.metadata.v1.HistoryChange.kind:type_name -> chronik.metadata.v1.HistoryChange.Kind
-	62,  // 98: chronik.metadata.v1.HistoryChange.history:type_name -> chronik.metadata.v1.History
-	70,  // 99: chronik.metadata.v1.SetMirror.adopt:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
-	72,  // 100: chronik.metadata.v1.StopMirrorPartitions.stops:type_name -> chronik.metadata.v1.MirrorStop
-	74,  // 101: chronik.metadata.v1.MoveGroups.claims:type_name -> chronik.metadata.v1.GroupClaims
-	74,  // 102: chronik.metadata.v1.MoveGroups.releases:type_name -> chronik.metadata.v1.GroupClaims
-	75,  // 103: chronik.metadata.v1.GroupClaims.topics:type_name -> chronik.metadata.v1.TopicClaims
-	76,  // 104: chronik.metadata.v1.TopicClaims.offsets:type_name -> chronik.metadata.v1.PartitionOffset
-	81,  // 105: chronik.metadata.v1.DepartedTopic.mirror:type_name -> chronik.metadata.v1.TopicMirror
-	32,  // 106: chronik.metadata.v1.CopyAccess.acls:type_name -> chronik.metadata.v1.ChangeAcls
-	36,  // 107: chronik.metadata.v1.CopyAccess.quotas:type_name -> chronik.metadata.v1.ChangeQuotas
-	13,  // 108: chronik.metadata.v1.CopyAccess.group_settings:type_name -> chronik.metadata.v1.AlterConfigs
-	67,  // 109: chronik.metadata.v1.Link.settings:type_name -> chronik.metadata.v1.SetMirror
-	33,  // 110: chronik.metadata.v1.Link.acls:type_name -> chronik.metadata.v1.Acl
-	38,  // 111: chronik.metadata.v1.Link.quotas:type_name -> chronik.metadata.v1.QuotaEntity
-	78,  // 112: chronik.metadata.v1.Link.departed:type_name -> chronik.metadata.v1.DepartedTopic
-	74,  // 113: chronik.metadata.v1.Link.claims:type_name -> chronik.metadata.v1.GroupClaims
-	54,  // 114: chronik.metadata.v1.Link.group_settings:type_name -> chronik.metadata.v1.GroupConfigs
-	72,  // 115: chronik.metadata.v1.TopicMirror.stops:type_name -> chronik.metadata.v1.MirrorStop
-	76,  // 116: chronik.metadata.v1.TopicMirror.replaced:type_name -> chronik.metadata.v1.PartitionOffset
-	117, // [117:117] is the sub-list for method output_type
-	117, // [117:117] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	64,  // 94: chronik.metadata.v1.Archive.undeletes:type_name -> chronik.metadata.v1.Undelete
+	65,  // 95: chronik.metadata.v1.Archive.ended_histories:type_name -> chronik.metadata.v1.EndedHistory
+	63,  // 96: chronik.metadata.v1.History.branches:type_name -> chronik.metadata.v1.Branch
+	67,  // 97: chronik.metadata.v1.ChangeHistories.changes:type_name -> chronik.metadata.v1.HistoryChange
+	1,   // 98: chronik.metadata.v1.HistoryChange.kind:type_name -> chronik.metadata.v1.HistoryChange.Kind
+	62,  // 99: chronik.metadata.v1.HistoryChange.history:type_name -> chronik.metadata.v1.History
+	71,  // 100: chronik.metadata.v1.SetMirror.adopt:type_name -> chronik.metadata.v1.RaiseMirrorEpoch
+	73,  // 101: chronik.metadata.v1.StopMirrorPartitions.stops:type_name -> chronik.metadata.v1.MirrorStop
+	75,  // 102: chronik.metadata.v1.MoveGroups.claims:type_name -> chronik.metadata.v1.GroupClaims
+	75,  // 103: chronik.metadata.v1.MoveGroups.releases:type_name -> chronik.metadata.v1.GroupClaims
+	76,  // 104: chronik.metadata.v1.GroupClaims.topics:type_name -> chronik.metadata.v1.TopicClaims
+	77,  // 105: chronik.metadata.v1.TopicClaims.offsets:type_name -> chronik.metadata.v1.PartitionOffset
+	82,  // 106: chronik.metadata.v1.DepartedTopic.mirror:type_name -> chronik.metadata.v1.TopicMirror
+	32,  // 107: chronik.metadata.v1.CopyAccess.acls:type_name -> chronik.metadata.v1.ChangeAcls
+	36,  // 108: chronik.metadata.v1.CopyAccess.quotas:type_name -> chronik.metadata.v1.ChangeQuotas
+	13,  // 109: chronik.metadata.v1.CopyAccess.group_settings:type_name -> chronik.metadata.v1.AlterConfigs
+	68,  // 110: chronik.metadata.v1.Link.settings:type_name -> chronik.metadata.v1.SetMirror
+	33,  // 111: chronik.metadata.v1.Link.acls:type_name -> chronik.metadata.v1.Acl
+	38,  // 112: chronik.metadata.v1.Link.quotas:type_name -> chronik.metadata.v1.QuotaEntity
+	79,  // 113: chronik.metadata.v1.Link.departed:type_name -> chronik.metadata.v1.DepartedTopic
+	75,  // 114: chronik.metadata.v1.Link.claims:type_name -> chronik.metadata.v1.GroupClaims
+	54,  // 115: chronik.metadata.v1.Link.group_settings:type_name -> chronik.metadata.v1.GroupConfigs
+	73,  // 116: chronik.metadata.v1.TopicMirror.stops:type_name -> chronik.metadata.v1.MirrorStop
+	77,  // 117: chronik.metadata.v1.TopicMirror.replaced:type_name -> chronik.metadata.v1.PartitionOffset
+	118, // [118:118] is the sub-list for method output_type
+	118, // [118:118] is the sub-list for method input_type
+	118, // [118:118] is the sub-list for extension type_name
+	118, // [118:118] is the sub-list for extension extendee
+	0,   // [0:118] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -7260,15 +7332,15 @@ func file_metadata_proto_init() {
 		(*AlterConfigs_Broker)(nil),
 		(*AlterConfigs_Group)(nil),
 	}
-	file_metadata_proto_msgTypes[70].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[74].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[71].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[75].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   80,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
