@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -30,13 +29,11 @@ type historyBenchmark struct {
 	client  *kgo.Client
 	records int // of 1 KiB each
 	rate    int // records a second, or 0
-	liveID  [16]byte
 }
 
 const (
 	historyTimeout = 10 * time.Minute
 	localMiB       = 32
-	probeInterval  = 2 * time.Millisecond
 )
 
 // RunHistory runs the subcommand history.
@@ -54,6 +51,9 @@ func RunHistory(args []string) (err error) {
 	if os.Getenv(storeVariable) != "" {
 		return serveSlowStore(*latency)
 	}
+	if address := os.Getenv(probeVariable); address != "" {
+		return runProbe(address)
+	}
 	if *mib < 8*localMiB || *rounds < 2 {
 		return fmt.Errorf("--mib must be at least %d, and --rounds at least 2", 8*localMiB)
 	}
@@ -67,7 +67,7 @@ func RunHistory(args []string) (err error) {
 		single := &refillBenchmark{benchmark: &benchmark{Rig: b.Rig}, listen: fmt.Sprint("127.0.0.1:", *port)}
 		return single.compareRestores()
 	}
-	endpoint, stopStore, err := startSlowStore(*latency)
+	endpoint, stopStore, err := startSlowStore()
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (b *historyBenchmark) start(endpoint string, encrypt bool) error {
 }
 
 // createTopic creates a topic on the given nodes, and writes records to it.
-func (b *historyBenchmark) createTopic(name, settings string, records int, nodes ...int32) (id [16]byte, _ error) {
+func (b *historyBenchmark) createTopic(name, settings string, records int, nodes ...int32) error {
 	topic := kmsg.CreateTopicsRequestTopic{
 		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: nodes}},
@@ -126,23 +126,23 @@ func (b *historyBenchmark) createTopic(name, settings string, records int, nodes
 		err = kerr.ErrorForCode(response.Topics[0].ErrorCode)
 	}
 	if err != nil {
-		return id, fmt.Errorf("create topic %s: %w", name, err)
+		return fmt.Errorf("create topic %s: %w", name, err)
 	}
 	workload := fmt.Sprint("-mode batch -parts 1 -conns 1 -warm 0 -records ", records)
 	_, err = b.Load(b.cluster.Seeds[0], name, int(historyTimeout.Seconds()), workload)
-	return response.Topics[0].TopicID, err
+	return err
 }
 
 func (b *historyBenchmark) fillTopics() (err error) {
 	settings := fmt.Sprintf("remote.storage.enable=true segment.bytes=%d local.retention.bytes=%[1]d", localMiB<<20)
 	// The consumer stops before the local part.
-	if _, err = b.createTopic("tiered", settings, b.records+2*localMiB<<10, 1, 2, 3); err != nil {
+	if err = b.createTopic("tiered", settings, b.records+2*localMiB<<10, 1, 2, 3); err != nil {
 		return err
 	}
-	if _, err = b.createTopic("cold", "chronik.archive.enable=false", b.records, 1, 2); err != nil {
+	if err = b.createTopic("cold", "chronik.archive.enable=false", b.records, 1, 2); err != nil {
 		return err
 	}
-	if b.liveID, err = b.createTopic("live", "", 1, 1, 2); err != nil {
+	if err = b.createTopic("live", "", 1, 1, 2); err != nil {
 		return err
 	}
 	for began := time.Now(); b.localBytes(1) > 2*localMiB<<20; {
@@ -187,8 +187,8 @@ func (b *historyBenchmark) compareReads(rounds int) error {
 	after, err := rig.ReadUsage(b.cluster.Nodes[0].PID())
 	fmt.Printf("catching up: %.0f MiB/s from the archive, %.0f from a cold disk; ratio %v\n", rig.Mean(tiered.rates),
 		rig.Mean(cold.rates), rig.PairedRatio(tiered.rates, cold.rates))
-	fmt.Printf("p99 of other fetches: %v of that beside the cold read, %v of that on an idle node\n",
-		rig.QuantileRatio(tiered.latencies, cold.latencies, 0.99),
+	fmt.Printf("p99 of other fetches: %.2f ms, %v of that beside the cold read, %v of that on an idle node\n",
+		rig.PooledQuantile(tiered.latencies, 0.99), rig.QuantileRatio(tiered.latencies, cold.latencies, 0.99),
 		rig.QuantileRatio(tiered.latencies, idle.latencies, 0.99))
 	fmt.Printf("memory of the leader: at most %.0f MiB more\n", (after.PeakKiB-before.ResidentKiB)/1024)
 	return err
@@ -196,36 +196,14 @@ func (b *historyBenchmark) compareReads(rounds int) error {
 
 // measure times a read, and the fetches of another consumer meanwhile.
 func (b *historyBenchmark) measure(r *reads, read func() error) error {
-	ctx, cancel := context.WithCancel(b.Context())
-	latencies := &rig.Histogram{}
-	var probeErr error
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for probeErr == nil && tick.Sleep(ctx, probeInterval) {
-			began := time.Now()
-			probeErr = b.fetchLive()
-			latencies.Add(time.Since(began), 1)
-		}
-	})
-	began := time.Now()
-	err := read()
-	r.rates = append(r.rates, float64(b.records>>10)/time.Since(began).Seconds())
-	cancel()
-	wg.Wait()
-	r.latencies = append(r.latencies, latencies)
-	return errors.Join(err, probeErr)
-}
-
-func (b *historyBenchmark) fetchLive() error {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.PartitionMaxBytes = 4096
-	request := kmsg.NewPtrFetchRequest()
-	request.Topics = []kmsg.FetchRequestTopic{{TopicID: b.liveID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	response, err := request.RequestWith(b.Context(), b.client.Broker(1))
-	if err != nil {
+	latencies, err := probeDuring(b.cluster.Seeds[0], func() error {
+		began := time.Now()
+		err := read()
+		r.rates = append(r.rates, float64(b.records>>10)/time.Since(began).Seconds())
 		return err
-	}
-	return kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)
+	})
+	r.latencies = append(r.latencies, latencies)
+	return err
 }
 
 // consume reads a topic with the defaults of franz-go.

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"time"
 
 	"chronik.dev/chronik/test/fakes3"
@@ -16,22 +15,14 @@ import (
 // storeVariable makes the subcommand history serve the store.
 const storeVariable = "CHRONIK_BENCH_STORE"
 
-// startSlowStore runs an S3 server in a process with the lowest priority. It stands for a store on other machines,
-// which takes no CPU time from the nodes and the clients.
-func startSlowStore(latency time.Duration) (endpoint string, stop func(), _ error) {
-	self, err := os.Executable()
-	cmd := exec.Command("nice", "-n", "19", self, "history", "--latency", latency.String())
-	cmd.Env = append(os.Environ(), storeVariable+"=1")
-	cmd.Stderr = os.Stderr
-	in, inErr := cmd.StdinPipe()
-	out, outErr := cmd.StdoutPipe()
-	if err = errors.Join(err, inErr, outErr); err == nil {
-		err = cmd.Start()
-	}
+// startSlowStore runs an S3 server in a process that gets only idle CPU time. It stands for a store on other machines,
+// which never delays the nodes and the clients. With a low priority alone, it would still finish its time slices.
+func startSlowStore() (endpoint string, stop func(), _ error) {
+	server, err := startChild(storeVariable+"=1", "chrt", "--idle", "0")
 	if err == nil {
-		_, err = fmt.Fscanln(out, &endpoint)
+		err = server.results.Decode(&endpoint)
 	}
-	return endpoint, func() { _ = errors.Join(in.Close(), cmd.Wait()) }, err
+	return endpoint, func() { _ = errors.Join(server.input.Close(), server.Wait()) }, err
 }
 
 // serveSlowStore prints the endpoint, and serves until the standard input ends.
@@ -42,7 +33,7 @@ func serveSlowStore(latency time.Duration) error {
 		bucket.ServeHTTP(w, r)
 	}))
 	defer server.Close()
-	fmt.Println(server.URL)
+	fmt.Printf("%q\n", server.URL)
 	_, err := io.Copy(io.Discard, os.Stdin)
 	return err
 }
