@@ -21,6 +21,7 @@ func (m *Manager) Apply(image *metadata.Image, logs map[ident.TopicPartition]*pa
 	}
 	plan := m.planRoles(image, logs)
 	m.unreplicated = plan.unreplicated
+	m.expectFencedNodes(image)
 	// The new set of logs is published together with the metadata that it was built from.
 	m.mu.Lock()
 	if m.closed {

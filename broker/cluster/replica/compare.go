@@ -60,7 +60,8 @@ type Survey struct {
 	Timeout   time.Duration // the longest wait for absent replicas
 	Accepted  func(Obstacle) bool
 
-	IsRolledBack bool // the disk of this node is known to have gone back in time
+	IsRolledBack  bool // the disk of this node is known to have gone back in time
+	LacksExpected bool // an absent replica was live when an operator accepted a loss
 }
 
 // Action is what an elected replica does.
@@ -114,6 +115,8 @@ func Decide(a Assignment, s Survey) Decision {
 	waits := mayMissRecords && s.Waited < c.absentTimeout(d.Confirmed) && !s.Accepted(AbsentReplica) &&
 		!s.Accepted(MissingTail)
 	switch {
+	case s.LacksExpected:
+		d.Obstacle = AbsentReplica
 	case s.Own.Offline && !c.isComplete(best, d.Committed) && !c.unclean && !s.Accepted(MissingTail):
 		// This replica is damaged, and nothing proves that even the best log reaches the last acknowledged record.
 		d.Obstacle = MissingTail

@@ -117,12 +117,16 @@ func (m *Manager) Survey(id ident.TopicPartition, leaderEpoch int32, others []Su
 	s.Accepted = func(o Obstacle) bool { return accepted[o] }
 	a, _ := m.Assignment(id)
 	m.mu.RLock()
-	defer m.mu.RUnlock()
+	image := m.image
+	m.mu.RUnlock()
 	for _, node := range a.Replicas {
 		answered := slices.ContainsFunc(others, func(o Summary) bool { return o.Node == node })
 		// A node that is no longer registered is not expected to return, so nothing waits for it.
-		if node != m.opts.NodeID && !answered && m.image.Brokers[node] != nil {
+		if node != m.opts.NodeID && !answered && image.Brokers[node] != nil {
 			s.Absent = append(s.Absent, node)
+			if !accepted[AbsentReplica] && m.isExpected(expectedReplica{id, leaderEpoch, node}, a.UncleanEpoch) {
+				s.LacksExpected = true
+			}
 		}
 	}
 	return s
@@ -218,6 +222,9 @@ func (rl *replicatedLog) compareReturnedLocked(others []Summary) (incidents []st
 func (m *Manager) BlockElected(id ident.TopicPartition, leaderEpoch int32, name string, s *Survey, d Decision) {
 	b := Blocked{ID: id, LeaderEpoch: leaderEpoch, Obstacle: d.Obstacle, End: d.End, Absent: s.Absent}
 	switch {
+	case d.Obstacle == AbsentReplica && s.LacksExpected:
+		b.Reason = fmt.Sprintf("a node that was running when the loss was accepted does not respond, and the leader "+
+			"waits up to %v for its records", expectedReplicaWait)
 	case d.Obstacle == AbsentReplica:
 		b.Reason = fmt.Sprintf("the leader has restarted, and waits up to %v to compare its log with the absent "+
 			"replicas; whether they hold acknowledged records from offset %d on is unknown", s.Timeout, s.Own.End)

@@ -70,6 +70,7 @@ type Manager struct {
 	unreplicated map[*partition.Log]bool // logs that were the only replica at the last Apply; guarded by applying
 	compareDue   chan struct{}
 	obstacles    blockedReplicas
+	expected     expectedReplicas
 	throttle     throttle
 	active       activeLogs
 	sentBytes    atomic.Int64 // of records, to all followers
