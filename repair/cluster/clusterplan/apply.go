@@ -216,8 +216,11 @@ func (p *planner) haltedNodes() []*subject {
 
 // goal returns what the nodes stage, without the parts that differ among them.
 func (p *planner) goal(attempt string) *datadir.StagedRecovery {
+	// The survey lacks a lost node whose address no survivor knows.
+	isMissing := func(id int32) bool { return p.survey.find(id) == nil }
 	goal := &datadir.StagedRecovery{
-		Plan: p.ID, Attempt: attempt, HasLostNodes: len(p.survey.absent) > 0,
+		Plan: p.ID, Attempt: attempt,
+		HasLostNodes: len(p.survey.absent) > 0 || slices.ContainsFunc(p.choice.Lost, isMissing),
 	}
 	for _, s := range p.stocks {
 		goal.MayLose = append(goal.MayLose, s.PartitionName)

@@ -33,3 +33,12 @@ func TestStallPatienceFollowsTheReplicaLag(t *testing.T) {
 		})
 	}
 }
+
+// The application must not wait for the replicas of such a node to catch up.
+func TestLostNodeWithoutAddress(t *testing.T) {
+	for nodes, want := range map[string]bool{"aa": true, "aa-": false} {
+		if got := newTestPlanner(nodes, Choice{Lost: []int32{3}}).goal("").HasLostNodes; got != want {
+			t.Errorf("with the nodes %s, HasLostNodes is %v", nodes, got)
+		}
+	}
+}
