@@ -333,3 +333,23 @@ func testRejoinAsksEveryPeer(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestRollbackNamesOnlyReplicas(t *testing.T) { simulate(t, testRollbackNamesOnlyReplicas) }
+
+func testRollbackNamesOnlyReplicas(t *testing.T) {
+	m := newCluster(t, 1, 2, 3)
+	m.AwaitVoters(3)
+	id, leader := m.follower()
+	m.Nodes[id].CreateTopicOn("only", [][]int32{{id}})
+	old := m.Nodes[id].Snapshot()
+	m.changeMetadata(leader, "t")
+	m.Produce("t")
+	m.PowerOff(id)
+	m.StartOn(map[int32]*vfstest.Mem{id: old})
+	m.Await("an incident that names the partition", func() (isNamed bool) {
+		_, err := datadir.ReadIncidents(m.Nodes[id].Disk, brokertest.DataDir, func(i datadir.Incident) {
+			isNamed = isNamed || (i.Class == datadir.Ambiguous && strings.Contains(i.Message, "of only-0;"))
+		})
+		return err == nil && isNamed
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/tick"
 )
 
@@ -33,6 +36,7 @@ type Registrar struct {
 	logs      *node.LogTable
 	space     *node.DiskSpace
 	guard     *guard.Directory
+	incidents *node.IncidentLog
 
 	incarnation atomic.Pointer[[16]byte] // of the latest registration; nil before the first
 	epochCheck  chan struct{}            // holds a value while a partition may need a higher leader epoch
@@ -48,6 +52,7 @@ func NewRegistrar(p *node.Parts, dirGuard *guard.Directory) *Registrar {
 		logs:       p.Logs,
 		space:      p.Space,
 		guard:      dirGuard,
+		incidents:  p.Incidents,
 		epochCheck: make(chan struct{}, 1),
 	}
 }
@@ -108,9 +113,35 @@ func (r *Registrar) Register(ctx context.Context, incarnation [16]byte, endpoint
 		l.ClearPossibleLoss()
 	}
 	if reportsRollback {
+		if !r.guard.IsRollbackRegistered() {
+			r.reportOnlyReplicas()
+		}
 		r.guard.MarkRollbackRegistered()
 	}
 	return nil
+}
+
+// maxNamedReplicas limits the partitions that an incident names.
+const maxNamedReplicas = 20
+
+// reportOnlyReplicas records the possible loss in the partitions that no other node has, after a rollback.
+func (r *Registrar) reportOnlyReplicas() {
+	var names []string
+	for _, l := range r.logs.OpenLogs() {
+		if !l.Config().Replicated {
+			names = append(names, l.Name())
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	slices.Sort(names)
+	r.incidents.Report(partition.Incident{
+		Class: "rolled-back", Next: advice.Command("group list").Line(),
+		Message: fmt.Sprintf("this node's disk has gone back in time, and has the only replica of %s; an unknown "+
+			"number of later records is lost, unless the archive has them; new records get their offsets, so a group "+
+			"that has read them needs a reset", humanize.FirstFew(names, maxNamedReplicas)),
+	})
 }
 
 // registerCommand returns the command that registers this node, in the given metadata format.
