@@ -2,6 +2,7 @@ package repair
 
 import (
 	"fmt"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -12,8 +13,7 @@ import (
 )
 
 // loadParkedFrames makes recovery replay the parked frames of offline partitions before the frames in the WAL. It
-// returns the files of parked frames by partition. If the checkpoint is lost, nothing shows whether a resync has made
-// a file unnecessary, so it is replayed.
+// returns the files of parked frames by partition.
 func loadParkedFrames(o recovery.Options, s *recovery.Survey) (map[ident.TopicPartition][]recovery.ParkedFile, error) {
 	read := map[ident.TopicPartition][]recovery.ParkedFile{}
 	for k, h := range s.Partitions {
@@ -26,6 +26,10 @@ func loadParkedFrames(o recovery.Options, s *recovery.Survey) (map[ident.TopicPa
 			return nil, fmt.Errorf("recover %s: %w", o.Dir, err)
 		}
 		from, upTo := h.State, h.State.ParkedLSN
+		// An old truncation would remove the records that have followed the resync.
+		if upTo == 0 {
+			files = slices.DeleteFunc(files, recovery.ParkedFile.IsResynced)
+		}
 		switch {
 		case upTo > 0:
 			// The checkpoint records the last parked frame. Replay starts from its state, as if the partition were

@@ -112,6 +112,24 @@ func TestRepairParkedFramesNoCheckpoint(t *testing.T) {
 	mustVerify(t, n.kill())
 }
 
+// A repair removes the files whose frames it has replayed.
+func TestResyncedFramesAreNotReplayed(t *testing.T) {
+	_, m := offlinePartition(t)
+	name := ""
+	for _, f := range m.Files() {
+		if strings.Contains(f, "/evidence/held.") {
+			name = f + ".resynced"
+			must(t, m.Rename(f, name))
+		} else if strings.Contains(f, "/wal/checkpoint.") {
+			must(t, m.Flip(f, 60, 1))
+		}
+	}
+	_, n := repairAndStart(t, m, PlanRepair)
+	if _, err := n.kill().Bytes(name); err != nil {
+		t.Errorf("the frames were replayed: %v", err)
+	}
+}
+
 // TestRepairParkedFramesLost checks that a missing or damaged file of parked frames is reported as a loss.
 func TestRepairParkedFramesLost(t *testing.T) {
 	all, m := offlinePartition(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -124,12 +125,15 @@ func (r *Resyncer) Run() {
 	histories := map[ident.TopicPartition]*resyncHistory{}
 	catchingUp := map[ident.TopicPartition]resyncedReplica{}
 	scan := r.logs.NewScan()
+	// A crash or an earlier release may have left files without the mark.
+	markEarlierResyncs := sync.OnceFunc(func() { r.markParkedFiles(r.logs.OpenLogs()) })
 	for r.life.Sleep(tick.Until(resyncInterval)) {
 		// A round may register the node again. That must not happen before it is ready, during a controlled shutdown,
 		// or while it is fenced.
 		if self := r.meta.Image().Brokers[r.NodeID]; !r.life.IsServing() || self == nil || self.Fenced {
 			continue
 		}
+		markEarlierResyncs()
 		unreportedDamage := r.stopDamagedLogs()
 		r.takeStoppedLogsOffline(scan)
 		tasks, unreportedOffline := r.pendingTasks()
@@ -419,6 +423,7 @@ func (r *Resyncer) bringOnline(resynced []resyncedReplica) error {
 			r.marks.MarkChecked(done.id, done.UncleanEpoch)
 		}
 	}
+	r.markParkedFiles(slices.Collect(maps.Values(logs)))
 	// The logs are in the table before the reconciler is woken, because it assigns roles only to open logs.
 	r.logs.MarkOpen(logs)
 	for _, done := range resynced {

@@ -10,6 +10,8 @@ import (
 
 	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -23,6 +25,8 @@ import (
 //	stop|restart node=N        shuts a node down cleanly, and starts it
 //	state                      prints the ISR, and each node's obstacles and resyncs, without reading a log
 //	records                    prints every replica
+//	park node=N lsn=L          creates an empty file of parked frames
+//	parked node=N              lists those files
 //	elect-unclean              accepts a loss
 func TestScripts(t *testing.T) {
 	brokertest.RunScripts(t, func(t *testing.T) func(brokertest.Step) string { return (&script{t: t}).run })
@@ -70,6 +74,16 @@ func (s *script) run(step brokertest.Step) (text string) {
 	case "records":
 		for _, n := range s.cluster.Running() {
 			text += fmt.Sprintf("node %d: %s\n", n.NodeID(), n.Records("t"))
+		}
+	case "park":
+		name := fmt.Sprintf("held.t-0.%x.%d", n.Image().Topics["t"].ID[:4], step.Int("lsn", 1))
+		_, err := datadir.SaveEvidence(n.Disk, brokertest.DataDir, name, []byte("CHRHELD1"))
+		s.must(err)
+	case "parked":
+		files, err := recovery.ParkedFiles(n.Disk, brokertest.DataDir, logstate.Identity{ID: n.Image().Topics["t"].ID})
+		s.must(err)
+		for _, f := range files {
+			text += fmt.Sprintf("LSN %d, resynced: %v\n", f.First, f.IsResynced())
 		}
 	case "state":
 		return s.describeState()

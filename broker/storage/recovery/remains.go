@@ -24,6 +24,30 @@ type ParkedFile struct {
 	First wal.LSN
 }
 
+const resyncedSuffix = ".resynced"
+
+// IsResynced reports whether a resync has replaced the log since the frames were parked.
+func (f ParkedFile) IsResynced() bool { return strings.HasSuffix(f.Path, resyncedSuffix) }
+
+// MarkResynced makes IsResynced true. The mark is in the file's name, so that it outlasts the loss of the checkpoint.
+func (f ParkedFile) MarkResynced(fsys vfs.FS) error {
+	if f.IsResynced() {
+		return nil
+	}
+	return errors.Join(fsys.Rename(f.Path, f.Path+resyncedSuffix), fsys.SyncDir(filepath.Dir(f.Path)))
+}
+
+// HasUnmarkedParkedFiles reports whether any partition has a file for which IsResynced is false.
+func HasUnmarkedParkedFiles(fsys vfs.FS, dataDir string) bool {
+	infos, _ := fsys.ReadDir(filepath.Join(dataDir, datadir.EvidenceDir)) // most nodes do not have the directory
+	for _, info := range infos {
+		if strings.HasPrefix(info.Name(), "held.") && !strings.HasSuffix(info.Name(), resyncedSuffix) {
+			return true
+		}
+	}
+	return false
+}
+
 // ParkedFiles lists the files of parked frames of a partition, in LSN order.
 func ParkedFiles(fsys vfs.FS, dataDir string, id logstate.Identity) ([]ParkedFile, error) {
 	dir := filepath.Join(dataDir, datadir.EvidenceDir)
@@ -81,7 +105,9 @@ func addParkedFrames(r *rebuild.Remains, env *partition.Env, st logstate.State) 
 	if err != nil {
 		return false, err
 	}
-	complete = slices.ContainsFunc(files, func(f ParkedFile) bool { return strings.HasSuffix(f.Path, st.ParkedFile) })
+	complete = slices.ContainsFunc(files, func(f ParkedFile) bool {
+		return strings.HasSuffix(strings.TrimSuffix(f.Path, resyncedSuffix), st.ParkedFile)
+	})
 	last := st.LSN
 	for _, file := range files {
 		b, err := vfs.ReadFile(env.FS, file.Path, MaxParkedFile)
