@@ -143,6 +143,8 @@ func (d *Dir) scanPartitionDirs(note func(logstate.Identity, int32)) error {
 type RebuiltTopics struct {
 	All []*metadata.Topic // the topics that have a partition on some disk
 	New []*metadata.Topic // those of them that the metadata lacks, and whose settings are therefore lost
+	// IsRestored means that the lost entries have finished the restore of the cluster.
+	IsRestored bool
 }
 
 // TopicsFromDisks completes the topics of metadata that has lost entries with the partitions that the nodes have. A
@@ -167,6 +169,10 @@ func TopicsFromDisks(image *metadata.Image, byNode map[int32][]PartitionOnDisk) 
 				out.All = append(out.All, t)
 			}
 			addReplica(byID[p.ID], p, node, image)
+			// A log stays in the epoch of the restore until the takeover.
+			if image.Restore != nil && p.Epoch > image.Restore.Source.LeaderEpoch {
+				out.IsRestored = true
+			}
 		}
 	}
 	// A node that was down may still have an earlier topic of the same name, which its startup quarantines.
@@ -265,6 +271,15 @@ func topicOfPartition(image *metadata.Image, p PartitionOnDisk) (*metadata.Topic
 		t.Configs = config.KeepEverything()
 	}
 	return t, nil
+}
+
+// AdoptInto is metadata.State.AdoptTopics for the rebuilt topics.
+func (r *RebuiltTopics) AdoptInto(s *metadata.State, index uint64, clusterID string, producerIDs int64) error {
+	err := s.AdoptTopics(index, clusterID, r.All, producerIDs)
+	if err == nil && r.IsRestored {
+		s.AdoptTakeover()
+	}
+	return err
 }
 
 // Describe returns a sentence about the topics whose settings are lost, if there are any. An internal topic gets the

@@ -44,3 +44,21 @@ func TestRevealedTopicIsNotRestoredAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterIsNotRestoredAgain(t *testing.T) {
+	id, source := [16]byte{1}, metadata.RestoreSource{LeaderEpoch: 5, BeganMS: 1}
+	for epoch, isRestoring := range map[int32]bool{5: true, 7: false} {
+		state := metadata.New()
+		state.Image().Restore = &metadata.ClusterRestore{Source: source}
+		fed := &metadata.Topic{Name: "t", ID: id, Feed: &metadata.Feed{}, Partitions: []metadata.Partition{{}}}
+		must(t, state.AdoptTopics(9, "c", []*metadata.Topic{fed}, 0))
+		onDisk := []PartitionOnDisk{{Identity: logstate.Identity{Topic: "t", ID: id}, Epoch: epoch}}
+		topics, err := TopicsFromDisks(state.Image(), map[int32][]PartitionOnDisk{1: onDisk})
+		must(t, err)
+		must(t, topics.AdoptInto(state, 9, "c", 0))
+		image := state.Image()
+		if feed := image.Topics["t"].Feed; (image.Restore != nil) != isRestoring || (feed != nil) != isRestoring {
+			t.Errorf("a log in epoch %d leaves the restore %v and the feed %v", epoch, image.Restore, feed)
+		}
+	}
+}

@@ -186,7 +186,7 @@ func rebuildRaft(d *Draft, r *raftdump.RecoverableState, hard *raftpb.HardState)
 	if err != nil {
 		return err
 	}
-	if err := r.State.AdoptTopics(index, id.Identity.ClusterID, topics.All, skippedIDs); err != nil {
+	if err := topics.AdoptInto(r.State, index, id.Identity.ClusterID, skippedIDs); err != nil {
 		return fmt.Errorf("%w: %w; rename or remove the topics manually", ErrRefused, err)
 	}
 	d.adoptHistories(r.State)

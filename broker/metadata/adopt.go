@@ -132,3 +132,21 @@ func (im *Image) adoptHidden(t Topic, name string) *Topic {
 	t.Hidden = &Hidden{Name: name, Index: im.Index, KeepMS: adoptedKeepMS}
 	return &t
 }
+
+// AdoptTakeover ends the restore of the cluster, in a state that has lost the command which did so.
+func (s *State) AdoptTakeover() {
+	old := s.image.Load()
+	next := *old
+	next.TakeoverMS = old.Restore.Source.BeganMS
+	next.NextProducerID = max(next.NextProducerID, next.TakeoverMS*idsPerMilli)
+	next.Restore = nil
+	next.cloneTopics()
+	for _, t := range old.TopicsByID {
+		if t.Feed != nil {
+			t = new(*t)
+			t.Feed = nil
+			next.putTopic(t)
+		}
+	}
+	s.image.Store(&next)
+}

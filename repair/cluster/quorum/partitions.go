@@ -68,7 +68,7 @@ func (d *decision) adoptPartitions() error {
 	// This follows the choice of the leaders, in which a replica without files would be preferred to a damaged one.
 	d.restoreReplicas(topics.All, byPartition)
 	// The producer IDs are skipped by skipLostProducerIDs, which also applies if no partition is adopted.
-	return d.state.AdoptTopics(d.Index, d.ClusterID, topics.All, 0)
+	return topics.AdoptInto(d.state, d.Index, d.ClusterID, 0)
 }
 
 // addPartitionCountCaveat warns that the highest partition on the survivors' disks may not have been a topic's last.
