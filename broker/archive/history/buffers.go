@@ -12,13 +12,21 @@ import (
 const (
 	// A buffer has room for a full block, and for the rest of the encrypted chunks at both ends.
 	bufferSize      = archive.HistoryBlock + 132<<10
-	minBufferUse    = archive.HistoryBlock * 3 / 4
+	minBufferUse    = archive.HistoryBlock / 4
 	maxSpareBuffers = 8
 )
 
+// memory returns what the download counts in the cache. A block that gets a buffer counts as a full one.
+func (d download) memory() int64 {
+	if d.size >= minBufferUse && d.key.offset != tableOffset {
+		return max(d.size, archive.HistoryBlock) + entryOverhead
+	}
+	return d.size + entryOverhead
+}
+
 // allocate returns the memory for the download of an entry.
 func (c *cache) allocate(e *entry, size int) []byte {
-	if size < minBufferUse || size > bufferSize || e.key.offset == tableOffset {
+	if e.size < archive.HistoryBlock || size < minBufferUse || size > bufferSize || e.key.offset == tableOffset {
 		return make([]byte, size)
 	}
 	e.buffer = c.takeSpare()

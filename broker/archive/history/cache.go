@@ -140,7 +140,7 @@ func (c *cache) prefetch(d download) (_ content, hasRoom bool) {
 		c.touchLocked(e)
 		return content{rows: e.rows}, e.err == nil
 	}
-	if len(c.queue) > 0 || c.running >= maxDownloads/2 || c.pinnedBytesLocked()+d.size > readAheadBytes {
+	if len(c.queue) > 0 || c.running >= maxDownloads/2 || c.pinnedBytesLocked()+d.memory() > readAheadBytes {
 		return content{}, false
 	}
 	c.enqueueLocked(d)
@@ -169,7 +169,7 @@ func (c *cache) touchLocked(e *entry) {
 }
 
 func (c *cache) enqueueLocked(d download) *entry {
-	d.size += entryOverhead
+	d.size = d.memory()
 	e := &entry{download: d, used: time.Now(), isWanted: true}
 	c.entries[d.key] = e
 	c.queue = append(c.queue, e)
