@@ -20,8 +20,9 @@ const historyCheckPause = 5 * time.Second
 
 // forgottenHistories has the partitions that have history in an archive which is newer than the metadata.
 type forgottenHistories struct {
-	head string // of the metadata; a take-over changes it
-	ids  map[ident.TopicPartition]bool
+	head       string // of the metadata; a take-over changes it
+	ids        map[ident.TopicPartition]bool
+	isUnlisted bool // the store has no archive of this cluster, so only the marks on the disk count
 }
 
 // unreadHistories stands for an archive that has not been read. Only the marks on this node's disk count then.
@@ -33,7 +34,7 @@ func (b *Broker) mayLackHistory(id ident.TopicPartition) bool {
 	switch {
 	case state.HasHistory(id):
 		return false
-	case b.archiver == nil || found == unreadHistories:
+	case b.archiver == nil, found == unreadHistories, found != nil && found.isUnlisted && found.head == state.Head:
 		return b.deletions.HoldReason() != "" && b.replication.Marks.HadHistory(id)
 	case found == nil:
 		l := b.logs.OpenLog(id)
@@ -86,8 +87,13 @@ func (b *Broker) findForgottenHistories() {
 func (b *Broker) readForgottenHistories(ctx context.Context) (*forgottenHistories, error) {
 	found := &forgottenHistories{head: b.Image().Archive.Head, ids: map[ident.TopicPartition]bool{}}
 	a, err := b.archiver.OpenForRepair(ctx)
-	if a == nil || a.Head().GetName() == found.head {
+	if a == nil {
+		// A store without manifests may have lost them, or may not be mounted.
+		found.isUnlisted = true
 		return found, err
+	}
+	if a.Head().GetName() == found.head {
+		return found, nil
 	}
 	for _, h := range a.Histories() {
 		found.ids[h.ID] = h.State.GetStart() < h.State.GetEnd()

@@ -17,10 +17,13 @@ const maxNamedHistories = 3
 
 // DescribeArchivedTopics returns sentences about what recovered metadata has of the histories in its archive.
 func DescribeArchivedTopics(image *metadata.Image, topics []metadata.ArchivedTopic) (lines []string) {
-	var kept, dropped []string
+	var kept, damaged, dropped []string
 	for _, archived := range topics {
 		if t := image.TopicsByID[archived.ID]; t != nil && image.HasHistory(t) {
 			kept = append(kept, t.ClientName())
+			if archived.Missing > 0 {
+				damaged = append(damaged, fmt.Sprintf("%d offsets of %s", archived.Missing, t.ClientName()))
+			}
 		}
 		for _, index := range slices.Sorted(maps.Keys(archived.Histories)) {
 			id, h := ident.TopicPartition{TopicID: archived.ID, Partition: index}, archived.Histories[index]
@@ -34,6 +37,11 @@ func DescribeArchivedTopics(image *metadata.Image, topics []metadata.ArchivedTop
 	if len(kept) > 0 {
 		lines = append(lines, "these topics keep their history and their tiering settings: "+
 			humanize.FirstFew(kept, maxNamedHistories))
+	}
+	if len(damaged) > 0 {
+		lines = append(lines, fmt.Sprintf("the store lacks the history objects for %s; afterwards, %s lists those "+
+			"that no other copy has", humanize.FirstFew(damaged, maxNamedHistories),
+			advice.Command("archive check").Quoted()))
 	}
 	if len(dropped) > 0 {
 		lines = append(lines, fmt.Sprintf("the metadata that continues lacks the history of %s; it stays in the "+

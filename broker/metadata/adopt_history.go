@@ -15,6 +15,8 @@ type ArchivedTopic struct {
 	Name      string            `json:"name"`
 	Tiering   map[string]string `json:"tiering,omitempty"` // the settings for which IsTieringKey holds
 	Histories map[int32]History `json:"histories"`         // by partition
+	// Missing is the number of offsets in Histories for which the store has no object.
+	Missing int64 `json:"missing,omitempty"`
 }
 
 // IsTieringKey reports whether a setting of a topic belongs to tiered storage.

@@ -116,14 +116,23 @@ func ListArchivedTopics(ctx context.Context, a *archive.Archive) (all []metadata
 	if err != nil {
 		return nil, err
 	}
+	stored, err := archive.ListHistory(ctx, a.Store)
+	if err != nil {
+		return nil, err
+	}
 	for _, t := range newest.Topics {
 		topic := metadata.ArchivedTopic{
 			Name: t.Name, Tiering: map[string]string{}, Histories: map[int32]metadata.History{},
 		}
 		copy(topic.ID[:], t.Id)
 		for i := range int32(len(t.Partitions)) {
-			if s := a.History(ident.TopicPartition{TopicID: topic.ID, Partition: i}).State; s != nil {
-				topic.Histories[i] = archive.DecodeHistoryState(s)
+			h := a.History(ident.TopicPartition{TopicID: topic.ID, Partition: i})
+			if h.State == nil {
+				continue
+			}
+			topic.Histories[i] = archive.DecodeHistoryState(h.State)
+			for _, r := range stored.Missing(h, archive.Range{First: h.State.Start, End: h.State.End}) {
+				topic.Missing += r.End - r.First
 			}
 		}
 		for _, c := range t.Configs {

@@ -53,6 +53,8 @@ type Options struct {
 	// Checks are those of a restore.
 	Checks   archive.RestoreChecks
 	Removals Removals
+	// HadHistory, if it is not nil, reports what this node remembers of a partition apart from the metadata.
+	HadHistory func(ident.TopicPartition) bool
 }
 
 // Timing holds the intervals of an Archiver. The zero value means DefaultTiming.

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // StopError means that the store does not hold this cluster's archive, or that another cluster writes to it. The writer
@@ -91,6 +92,30 @@ func checkBeforeWriting(ctx context.Context, s store.Store, state *metadata.Arch
 		return foreignManifest(newest[0])
 	}
 	return checkSuccession(ctx, s, state.Head, "", state.Writers)
+}
+
+// checkBeginning returns a StopError if a new archive would forget history. That takes a loss of the metadata, and a
+// store that has lost its manifests or is not mounted.
+func (w *writer) checkBeginning(ctx context.Context) error {
+	stored, err := archive.ListHistory(ctx, w.Store)
+	if err != nil {
+		return err
+	}
+	image := w.Image()
+	for _, t := range image.TopicsByID {
+		for i := range int32(len(t.Partitions)) {
+			id := ident.TopicPartition{TopicID: t.ID, Partition: i}
+			isMarked := w.HadHistory != nil && w.HadHistory(id) && !image.Archive.HasHistory(id)
+			if len(stored[id]) > 0 || isMarked {
+				return &StopError{
+					Reason: fmt.Sprintf("topic %s had history, but the store has no manifest", t.ClientName()),
+					Next: "check chronik.archive.url and that a directory is mounted; to continue with what the " +
+						"store has, run " + takeOverCommand,
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // checkSuccession returns a StopError unless the store has the head, and only the given writers have written the next

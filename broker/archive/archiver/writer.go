@@ -105,6 +105,11 @@ func (w *writer) loadHead(ctx context.Context) (*archive.Catalog, error) {
 	if err := checkBeforeWriting(ctx, w.Store, state); err != nil {
 		return nil, err
 	}
+	if state.Head == "" {
+		if err := w.checkBeginning(ctx); err != nil {
+			return nil, err
+		}
+	}
 	catalog, err := archive.LoadCatalog(ctx, w.Store, headOf(state))
 	if archive.IsDamage(err) {
 		return nil, unusableHead(err)

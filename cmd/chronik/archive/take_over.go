@@ -63,6 +63,10 @@ Without --apply, the command only describes the archive. It needs ALTER on the c
 				fmt.Fprintf(a.Err, "Archiving has stopped because %s.\nNothing was changed; add --apply.\n", r.Stopped)
 				writeLosses(a.Err, r.LostHistory, accept)
 			}
+			if err == nil && o.apply && r.LostHistory.Offsets() > 0 {
+				fmt.Fprintf(a.Err, "Consumers still wait at any lost offsets that follow readable ones.\nnext: %s\n",
+					s.Advice.Command("archive check").Line())
+			}
 			return err
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -73,7 +77,8 @@ Without --apply, the command only describes the archive. It needs ALTER on the c
 }
 
 func describeTakeOver(r operation.TakeOverResult, applied bool) session.Change {
-	c := session.Change{Name: r.URL, Result: "would be taken over", Detail: "it is empty, so a new archive begins"}
+	c := session.Change{Name: r.URL, Result: "would be taken over"}
+	c.Detail = "it has no manifest, so a new archive begins, with any history that the store has"
 	if r.Manifest > 0 {
 		age := (time.Duration(r.AgeMS) * time.Millisecond).Round(time.Second)
 		c.Detail = fmt.Sprintf("cluster %s wrote its newest manifest, %d, %v ago", r.ClusterID, r.Manifest, age)

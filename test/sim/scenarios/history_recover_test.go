@@ -61,6 +61,43 @@ func TestForgottenHistoryResetsNoConsumer(t *testing.T) {
 	})
 }
 
+func (in *incident) removeArchived(dir string) {
+	for _, name := range in.w.ArchiveDisk().Files() {
+		if strings.Contains(name, "/"+dir+"/") {
+			in.w.Must(in.w.ArchiveDisk().Remove(name))
+		}
+	}
+}
+
+// Neither the metadata nor a manifest knows the history, so the store looks like that of a new cluster.
+func TestHistoryWithoutMetadataAndManifests(t *testing.T) {
+	runWithHistory(t, func(in *incident) {
+		in.crashAndRemove("raft")
+		in.removeArchived("manifests")
+		in.isOffline = true
+		_, apply := in.plan(in.recoverLine() + in.archiveFlag())
+		in.w.Must(in.typeIn(apply).Err())
+		in.Start()
+		time.Sleep(30 * time.Second)
+		starts, err := kadm.NewClient(in.Client()).ListStartOffsets(world.Within(time.Minute), "events")
+		if err = errors.Join(err, starts.Error()); !kerr.IsRetriable(err) {
+			in.w.Errorf("the start is %v (%v)", starts, err)
+		}
+		in.MustRun("archive take-over --apply")
+		in.expectValues("events", tieredEvents)
+	})
+}
+
+func TestRebuiltMetadataNamesMissingHistory(t *testing.T) {
+	runWithHistory(t, func(in *incident) {
+		in.crashAndRemove("raft")
+		in.removeArchived("history")
+		in.isOffline = true
+		text, _ := in.plan(in.recoverLine() + in.archiveFlag())
+		in.w.Must(checkContains(strings.Join(strings.Fields(text), " "), "objects for 7 offsets of events"))
+	})
+}
+
 // The only survivor has missed the whole topic.
 func TestStaleSurvivorGetsHistory(t *testing.T) {
 	runBothWays(t, 3, func(in *incident) {
@@ -166,11 +203,7 @@ func TestPendingDownloadIsNotTheEnd(t *testing.T) {
 func TestPlansNameMissingHistory(t *testing.T) {
 	runWithHistory(t, func(in *incident) {
 		in.crashAndRemove("wal")
-		for _, name := range in.w.ArchiveDisk().Files() {
-			if strings.Contains(name, "/history/") {
-				in.w.Must(in.w.ArchiveDisk().Remove(name))
-			}
-		}
+		in.removeArchived("history")
 		in.isOffline = true
 		text, _ := in.plan(in.recoverLine() + in.archiveFlag())
 		in.w.Must(checkContains(text, "lacks the history of 7 records in events-0"))
