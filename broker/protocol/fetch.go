@@ -93,6 +93,7 @@ type fetcher struct {
 	waited             time.Duration
 	began              time.Duration // on the server's clock; set only if a request quota applies
 	pooled             []*[]byte     // buffers of the records, held until they are written
+	borrowed           []func()      // each releases a block of history
 	files              []*os.File    // segment files of the records that are sent by sendfile
 	allocatedBytes     int64         // total size of the buffers from alloc
 }

@@ -113,7 +113,15 @@ var errOtherSide = errors.New("the next records are in the archive")
 // readRecords reads from the replica or from the archive. A response has the records of only one of them, because the
 // list of aborted transactions must come from the same side.
 func (f *fetcher) readRecords(r *fetchResult, request partition.ReadRequest) ([]byte, error) {
-	records, err := r.wholeLog().Read(request)
+	read := history.Log.Read
+	if request.Alloc != nil { // only then does the fetch memory count allocatedBytes
+		read = history.Log.Borrow
+	}
+	records, err := read(r.wholeLog(), request)
+	if records.Release != nil {
+		f.allocatedBytes += history.BufferSize
+		f.borrowed = append(f.borrowed, records.Release)
+	}
 	if len(records.Batches) == 0 {
 		return nil, err
 	}
@@ -223,6 +231,10 @@ func (f *fetcher) releaseRecords() {
 	for _, b := range f.pooled {
 		putFrame(b)
 	}
+	for _, release := range f.borrowed {
+		release()
+	}
+	f.borrowed = nil
 	f.reserved, f.fallbackBytes, f.oversizedBytes, f.pooled = 0, 0, 0, nil
 }
 

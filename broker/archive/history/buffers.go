@@ -10,10 +10,12 @@ import (
 // collections, which delay all other requests.
 
 const (
-	// A buffer has room for a full block, and for the rest of the encrypted chunks at both ends.
-	bufferSize      = archive.HistoryBlock + 132<<10
+	// BufferSize leaves room for a full block, and for the rest of the encrypted chunks at both ends.
+	BufferSize      = archive.HistoryBlock + 132<<10
 	minBufferUse    = archive.HistoryBlock / 4
 	maxSpareBuffers = 8
+	// minLoan is the size from which a response may hold a whole buffer.
+	minLoan = archive.HistoryBlock / 2
 )
 
 // memory returns what the download counts in the cache. A block that gets a buffer counts as a full one.
@@ -26,12 +28,12 @@ func (d download) memory() int64 {
 
 // allocate returns the memory for the download of an entry.
 func (c *cache) allocate(e *entry, size int) []byte {
-	if e.size < archive.HistoryBlock || size < minBufferUse || size > bufferSize || e.key.offset == tableOffset {
+	if e.size < archive.HistoryBlock || size < minBufferUse || size > BufferSize || e.key.offset == tableOffset {
 		return make([]byte, size)
 	}
 	e.buffer = c.takeSpare()
 	if e.buffer == nil {
-		e.buffer = make([]byte, bufferSize)
+		e.buffer = make([]byte, BufferSize)
 	}
 	return e.buffer[:size]
 }
@@ -55,3 +57,9 @@ func (c *cache) recycleLocked(e *entry) {
 
 // release ends the use of a content that get has returned. Without it, the memory is left to the garbage collector.
 func (c content) release() { c.entry.readers.Add(-1) }
+
+// retain extends the use of a content until its result is called.
+func (c content) retain() (release func()) {
+	c.entry.readers.Add(1)
+	return c.release
+}

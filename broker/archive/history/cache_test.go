@@ -73,9 +73,10 @@ func TestOnlyReleasedMemoryIsReused(t *testing.T) {
 			got, _, _ := c.get(d)
 			c.finish(d.key)
 			blocks = append(blocks, got.block.Batches)
-			if i > 0 {
-				got.release()
+			if i == 0 {
+				got.retain()
 			}
+			got.release()
 		}
 		if blocks[0][0] != 0 || blocks[1][0] == 1 {
 			t.Errorf("the memory in use has block %d, and the released one block %d", blocks[0][0], blocks[1][0])

@@ -86,11 +86,19 @@ type Records struct {
 	// IsRemote means that the batches come from the archive. Aborted then has the aborted transactions among them.
 	IsRemote bool
 	Aborted  []segment.AbortedTxn
+	// Release, if it is not nil, means that Batches are in the cache's memory. The caller must not change them, and they
+	// hold up to BufferSize bytes until the call.
+	Release func()
 }
 
 // Read is partition.Log.Read for any offset from the log start on. It does not wait for the store, but returns
 // ErrPending. One call reads either from the replica or from the archive.
-func (l Log) Read(request partition.ReadRequest) (Records, error) {
+func (l Log) Read(request partition.ReadRequest) (Records, error) { return l.read(request, false) }
+
+// Borrow is Read for a caller that handles Records.Release, which saves the copy of a large read.
+func (l Log) Borrow(request partition.ReadRequest) (Records, error) { return l.read(request, true) }
+
+func (l Log) read(request partition.ReadRequest, mayLend bool) (Records, error) {
 	if h, ok := l.State(); ok && request.Offset < h.Start {
 		return Records{}, l.CheckOffset(request.Offset)
 	}
@@ -101,7 +109,7 @@ func (l Log) Read(request partition.ReadRequest) (Records, error) {
 	if err := l.CheckOffset(request.Offset); err != nil {
 		return Records{}, err
 	}
-	records, err := l.readRemote(request)
+	records, err := l.readRemote(request, mayLend)
 	return records, l.recordResult(request.Offset, err)
 }
 
@@ -118,7 +126,7 @@ func (l Log) recordResult(offset int64, err error) error {
 	return err
 }
 
-func (l Log) readRemote(request partition.ReadRequest) (Records, error) {
+func (l Log) readRemote(request partition.ReadRequest, mayLend bool) (Records, error) {
 	at, err := l.Reader.locate(l.Local, request.Offset)
 	if err != nil {
 		return Records{}, err
@@ -139,10 +147,15 @@ func (l Log) readRemote(request partition.ReadRequest) (Records, error) {
 	}
 	records := Records{IsRemote: true}
 	records.Aborted = slices.DeleteFunc(b.Aborted, func(t segment.AbortedTxn) bool { return t.FirstOffset >= next })
-	if request.Alloc != nil {
-		records.Batches = request.Alloc(size)[:0]
+	switch {
+	case mayLend && size >= minLoan && c.entry.buffer != nil:
+		records.Batches = b.Batches[:size:size]
+		records.Release = c.retain()
+	case request.Alloc != nil:
+		records.Batches = append(request.Alloc(size)[:0], b.Batches[:size]...)
+	default:
+		records.Batches = slices.Clone(b.Batches[:size])
 	}
-	records.Batches = append(records.Batches, b.Batches[:size]...)
 	l.Reader.servedBytes.Add(uint64(size))
 	if next >= at.end() {
 		l.Reader.readAhead(l.Local, at)
