@@ -222,6 +222,16 @@ func (d *Draft) AddPoint(
 	return pointOf(d.state.Newest)
 }
 
+// keepArchivedLog returns an excluded position with the offsets of the partition's current log instead.
+func keepArchivedLog(p *archivepb.Partition, excluded *archivepb.Position) *archivepb.Position {
+	archived := rangeOf(p.Current)
+	return &archivepb.Position{
+		Key: excluded.Key, Start: min(max(archived.First, p.MinStart), archived.End), End: archived.End,
+		EndEpoch: logstate.EpochAt(epochsOf(p.Current), archived.End-1), LeaderEpoch: excluded.LeaderEpoch,
+		Incarnation: excluded.Incarnation, History: excluded.History,
+	}
+}
+
 // recordedPosition returns a position as a point records it, with only offsets that the archive has.
 func (d *Draft) recordedPosition(position *archivepb.Position) *archivepb.Position {
 	p := d.entryOf(position.Key.ID(), position.Incarnation)
@@ -229,6 +239,13 @@ func (d *Draft) recordedPosition(position *archivepb.Position) *archivepb.Positi
 		Key: position.Key, Start: effectiveStart(p, position), End: position.End, EndEpoch: position.EndEpoch,
 		LeaderEpoch: position.LeaderEpoch, Excluded: position.Excluded, Incarnation: position.Incarnation,
 		History: position.History,
+	}
+	// An exclusion retires the archived log, which may be the last copy of a partition without a leader.
+	if position.Excluded && position.Incomplete && len(p.GetCurrent()) > 0 {
+		if kept := keepArchivedLog(p, out); d.Covers(kept) {
+			kept.KnownEnd = max(position.End, position.KnownEnd)
+			return kept
+		}
 	}
 	if position.Excluded || d.Covers(position) {
 		return out

@@ -189,6 +189,21 @@ func TestTakeOverKeepsUnservedPartition(t *testing.T) {
 	})
 }
 
+// The points do not wait for a deleted topic that has lost its replicas, but must keep its records.
+func TestRefillInTrash(t *testing.T) {
+	skipLongTest(t)
+	run(t, 3, 1, "", func(f *fixture) {
+		f.write("a=1 b=1")
+		f.must(f.nodes[0].DeleteTopic(f.Context(), f.nodes[0].Image().Topics["t"].ID))
+		f.archive()
+		f.replaceDisk()
+		time.Sleep(time.Minute)
+		f.must(f.nodes[0].Undelete("t"))
+		f.must(f.electUnclean())
+		f.expect("0:a=1 1:b=1")
+	})
+}
+
 // The elected replica has a value whose tombstone the archive's base no longer has.
 func TestStaleCompactedReplicaRevivesNoValue(t *testing.T) {
 	skipLongTest(t)
