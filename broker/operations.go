@@ -99,6 +99,9 @@ func (b *Broker) resumeDeletion(ctx context.Context, _ struct{}, apply bool) (op
 	hold := operation.DeletionHold{
 		Reason: b.deletions.HoldReason(), HasTrash: b.Image().Features[metadata.BackupVersion] > 0,
 	}
+	for _, c := range b.historyDoubtConditions() {
+		hold.HistoryDoubt = c.Text
+	}
 	if !apply || hold.Reason == "" {
 		return hold, nil
 	}

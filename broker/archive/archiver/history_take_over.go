@@ -60,6 +60,12 @@ func (w *writer) planHistories(
 	for _, h := range a.Histories() {
 		ids[h.ID] = true
 	}
+	// After a loss of the metadata, only a mark may show that the store should have the offsets before the local start.
+	for id, at := range all {
+		if !ids[id] && t.isRecovered && at.GetStart() > 0 && w.HadHistory != nil && w.HadHistory(id) {
+			t.lost = append(t.lost, &archivepb.Position{Key: archivepb.NewKey(id), End: at.Start})
+		}
+	}
 	if len(ids) == 0 {
 		return t, nil
 	}

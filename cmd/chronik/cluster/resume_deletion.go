@@ -22,6 +22,8 @@ type resumption struct {
 	Reason  string            `json:"reason,omitempty"`
 	Deletes *dataloss.Overdue `json:"deletes,omitempty"`
 	Next    advice.Step       `json:"next,omitzero"`
+
+	HistoryDoubt string `json:"history_doubt,omitempty"`
 }
 
 func newResumeDeletionCommand(a *output.App) *cobra.Command {
@@ -63,6 +65,10 @@ func resumeDeletion(s *session.Session, apply bool) (*resumption, error) {
 	r := &resumption{OnHold: !apply, Resumed: apply, Reason: hold.Reason, Deletes: dataloss.AssessOverdue(s, hold)}
 	if !apply {
 		r.Next = s.Advice.Command("cluster resume-deletion").Switch("--apply")
+		r.HistoryDoubt = hold.HistoryDoubt
+		if r.HistoryDoubt != "" {
+			r.Next = s.Advice.Command("archive take-over")
+		}
 		return r, nil
 	}
 	// The assessment may have used up the timeout on a node that does not respond.
@@ -82,6 +88,10 @@ func (r *resumption) write(w io.Writer) error {
 		lines = append(lines, "  "+line)
 	}
 	lines = append(lines, "Idle producers, idle transactional IDs and old points of an archive also expire without the hold.")
+	if r.HistoryDoubt != "" {
+		lines = append(lines, "Warning: "+advice.Escape(r.HistoryDoubt)+".",
+			"Without the hold, they may skip those records. Take the archive over first, unless it is permanently lost.")
+	}
 	if r.OnHold {
 		lines = append(lines, "Nothing was changed. Correct any wrong setting before you end the hold.")
 		return cmp.Or(output.WriteLines(w, lines), output.WriteNext(w, r.Next))

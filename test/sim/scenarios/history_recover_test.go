@@ -88,6 +88,25 @@ func TestHistoryWithoutMetadataAndManifests(t *testing.T) {
 	})
 }
 
+func TestEmptyStoreAfterLostMetadata(t *testing.T) {
+	runWithHistory(t, func(in *incident) {
+		in.crashAndRemove("raft")
+		in.removeArchived("manifests")
+		in.removeArchived("history")
+		in.isOffline = true
+		_, apply := in.plan(in.recoverLine())
+		in.w.Must(in.typeIn(apply).Err())
+		in.Start()
+		time.Sleep(30 * time.Second)
+		in.w.Must(checkContains(in.MustRun("cluster resume-deletion"), "events-0", "next: chronik archive take-over"))
+		if r := in.Run("archive take-over --apply"); r.Code == 0 {
+			in.w.Errorf("the history is dropped without consent: %s", r.Output())
+		}
+		in.MustRun("archive take-over --apply --accept-loss 7")
+		in.MustRun("consume events --until-end")
+	})
+}
+
 func TestRebuiltMetadataNamesMissingHistory(t *testing.T) {
 	runWithHistory(t, func(in *incident) {
 		in.crashAndRemove("raft")
