@@ -29,6 +29,8 @@ type Summary struct {
 
 	// LossAccepted means that it is offline, and that an operator accepted a loss while it was elected.
 	LossAccepted bool
+
+	verifiedEpoch int32 // see verification; it is not sent to other nodes
 }
 
 func (s *Summary) lastEpoch() int32 {
@@ -219,7 +221,7 @@ func (c *comparison) isBetter(o, best *Summary) bool {
 		return (inISR || damaged || c.unclean) && o.lastEpoch() > best.lastEpoch()
 	case o.End > common:
 		// o has everything that best has. Outside the ISR it may have missed a DeleteRecords, though.
-		return inISR || damaged || c.unclean || (!c.trusted && o.Start >= best.Start)
+		return inISR || damaged || c.unclean || ((!c.trusted || c.Own.mayHaveMissed(o)) && o.Start >= best.Start)
 	case best.End > common:
 		// best has everything that o has, and more.
 		return false

@@ -228,3 +228,32 @@ func TestLateIntactReplicaLeadsAfterRecovery(t *testing.T) {
 		others: []Summary{logOf(2, 1, 105).with(reported), logOf(3, 1, 110)}, want: "node 3",
 	}.run(t)
 }
+
+// Nodes 1 and 2 have verified each other in epoch 3, and node 1 leads after a failover. Node 3 returns from a power
+// failure without its high watermark.
+func TestLateReplicaWithoutHighWatermark(t *testing.T) {
+	for lastEpoch, want := range map[int64]Action{2: HandOver, 3: Lead} {
+		log := &simLog{}
+		log.append(entry{epoch: 1})
+		log.sync()
+		r := NewReplica(New(1, 0, log.ends()), log)
+		r.MarkUnverified()
+		r.Apply(Assignment{Leader: 2, LeaderEpoch: 3, Replicas: isr123, ISR: isr12, MinISR: 2}, 100)
+		hello, _ := r.StartSession()
+		if err := r.StartFollowing(hello.Session); err != nil {
+			t.Fatal(err)
+		}
+		peer, late := logOf(2, 1, 1).with(current), logOf(3, 1, 1, lastEpoch, 5)
+		r.SetVerifyTarget(hello.Session, peer)
+		r.Apply(Assignment{Leader: 1, LeaderEpoch: 4, Replicas: isr123, ISR: isr12, MinISR: 2}, 100)
+		r.checkLongerLog(3, Hello{LeaderEpoch: 4, Session: Session{BrokerEpoch: 101}, End: late.End})
+		r.CompareReturned(late)
+		isLeading := r.CheckLeader(4) == nil
+		d := r.ApplySurvey(Survey{
+			Own: r.Summary(), Others: []Summary{peer, late}, Accepted: func(Obstacle) bool { return false },
+		})
+		if d.Action != want || isLeading != (want == Lead) {
+			t.Errorf("with records of epoch %d, the decision is %+v, and it leads meanwhile: %v", lastEpoch, d, isLeading)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -12,6 +13,7 @@ type verification struct {
 	unverified    bool
 	verifyOffset  int64   // as a follower, the log is verified when it reaches this offset
 	verifySession Session // the session in which verifyOffset is valid
+	verifiedEpoch int32   // the leader epoch in which the log was first verified, or 0
 	committed     int64   // the highest offset that the replica knows to have been committed
 	discardedEnd  int64   // the value of committed before an unclean election
 	uncompared    []int32 // replicas that must be compared with this leader before they may follow it
@@ -41,7 +43,7 @@ func (r *Replica) Summary() Summary {
 	epochs = slices.DeleteFunc(epochs, func(e logstate.EpochEntry) bool { return e.Start >= r.ends.Synced })
 	return Summary{
 		Node: r.node, Epochs: epochs, Start: r.ends.Start, End: r.ends.Synced, Expected: r.ends.Synced,
-		HighWatermark: r.highWatermark, Current: !r.unverified,
+		HighWatermark: r.highWatermark, Current: !r.unverified, verifiedEpoch: r.verifiedEpoch,
 	}
 }
 
@@ -55,6 +57,7 @@ func (r *Replica) ApplySurvey(s Survey) Decision {
 		// The replicas that were not compared must be compared when they return, before they may follow.
 		r.verification = verification{
 			longerLogSeen: r.longerLogSeen,
+			verifiedEpoch: cmp.Or(r.verifiedEpoch, r.assignment.LeaderEpoch),
 			uncompared:    d.Uncompared,
 			untruncated:   d.Uncompared,
 			suspect:       d.Uncompared,
@@ -95,11 +98,12 @@ func (r *Replica) CompareReturned(o Summary) (diverges int64) {
 	shared := o
 	shared.Epochs, shared.End = r.sharedHistory(o.Node, o.Epochs, o.End)
 	common := own.CommonEnd(&shared)
+	mayBeCommitted := o.HighWatermark > common || own.mayHaveMissed(&o)
 	switch c := (comparison{assignment: r.assignment, Survey: Survey{Own: own}}); {
 	case !c.isEligible(&o) || o.End <= common:
 		// The replica has no records that count and that this leader lacks.
 		return -1
-	case !slices.Contains(r.untruncated, o.Node) && (own.End > common || o.HighWatermark <= common):
+	case !slices.Contains(r.untruncated, o.Node) && (own.End > common || !mayBeCommitted):
 		// The extra records are an unreplicated tail, or the follower itself will decline to truncate them.
 		return -1
 	case own.End <= common:
@@ -109,6 +113,13 @@ func (r *Replica) CompareReturned(o Summary) (diverges int64) {
 		return -1
 	}
 	return common
+}
+
+// mayHaveMissed reports whether the extra records of another replica may be committed although its high watermark does
+// not show that. A power failure lowers that high watermark. If the records predate the verification of this log,
+// only disks have vouched for its end, and those may all have gone back in time.
+func (s *Summary) mayHaveMissed(o *Summary) bool {
+	return !o.Current && s.verifiedEpoch > 0 && o.lastEpoch() < s.verifiedEpoch
 }
 
 // checkLongerLog makes a follower wait for a comparison if its log is longer than this leader's, once for each of its
@@ -168,6 +179,7 @@ func (r *Replica) SetVerifyTarget(s Session, leader Summary) {
 func (r *Replica) VerifyIfCaughtUp() {
 	if r.unverified && r.IsFollowing(r.verifySession) && r.ends.Synced >= r.verifyOffset {
 		r.unverified = false
+		r.verifiedEpoch = cmp.Or(r.verifiedEpoch, r.assignment.LeaderEpoch)
 	}
 }
 
