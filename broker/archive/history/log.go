@@ -86,7 +86,7 @@ type Records struct {
 	// IsRemote means that the batches come from the archive. Aborted then has the aborted transactions among them.
 	IsRemote bool
 	Aborted  []segment.AbortedTxn
-	// Release, if it is not nil, means that Batches are in the cache's memory. The caller must not change them, and they
+	// Release, if it is not nil, means that Batches are in the cache's memory. The caller must not change them. They
 	// hold up to BufferSize bytes until the call.
 	Release func()
 }
