@@ -340,6 +340,7 @@ func (d *disaster) repeatMetadataChanges() {
 		run("topic alter %s --set retention.ms=%d --set cleanup.policy=%s --yes", t.name,
 			t.retentionSetting.value.Milliseconds(), policy)
 	}
+	d.forgetLostOutputs(listed.Has)
 	maps.DeleteFunc(d.groups, func(_ string, g *group) bool { return g.output != nil && !listed.Has(g.output.name) })
 	for _, g := range sorted(d.groups) {
 		if !d.configureGroup(g) {
@@ -352,6 +353,19 @@ func (d *disaster) repeatMetadataChanges() {
 	}
 	run("config set cluster chronik.memory.bytes=0 min.insync.replicas=%d", min(2, len(c.Machines)))
 	run("cluster resume-deletion --apply")
+}
+
+// forgetLostOutputs ends the checks of the output topics that a recovery has lost, of which no record may survive.
+func (d *disaster) forgetLostOutputs(isListed func(topic string) bool) {
+	var kept []*topic
+	for _, t := range d.outputs {
+		if isListed(t.name) {
+			kept = append(kept, t)
+		} else {
+			d.checkNothingSurvives(t)
+		}
+	}
+	d.locked(func() { d.outputs = kept })
 }
 
 // checkNothingSurvives checks a topic that a recovery has lost.
