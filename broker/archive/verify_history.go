@@ -9,10 +9,44 @@ import (
 	"chronik.dev/chronik/broker/archive/store"
 )
 
+// damagedPack is an entry of a history whose object is missing or unusable.
+type damagedPack struct {
+	*archivepb.HistoryPack
+	cause error
+	loss  Loss
+}
+
 // checkHistories checks the history packs that serve clients or points, and finds what their damage costs.
 func (v *verifier) checkHistories(ctx context.Context) error {
-	var damaged []*archivepb.HistoryPack
-	var losses []Loss // of each damaged pack
+	damaged, err := v.findDamagedHistory(ctx)
+	if err != nil || len(damaged) == 0 {
+		return err
+	}
+	err = v.walkReadablePoints(ctx, func(c *Catalog) {
+		number := c.newestPoint()
+		for _, p := range damaged {
+			at := c.Position(p.loss.ID)
+			isValid := p.FirstPoint <= number && (p.EndPoint == 0 || number < p.EndPoint)
+			if isValid && max(p.First, StartOf(at)) < min(p.End, at.GetStart()) {
+				p.loss.Points = joinPointRanges(append(p.loss.Points, PointRange{number, number}))
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, p := range damaged {
+		if p.EndPoint != 0 && len(p.loss.Points) == 0 {
+			continue // the pack is released, and no point needs it
+		}
+		_ = v.addDamage(p.Name, p.cause) // the cause is damage, so there is no error
+		v.report.Unrestorable = append(v.report.Unrestorable, p.loss.Points...)
+		v.report.Losses = append(v.report.Losses, p.loss)
+	}
+	return v.nameLosses(ctx)
+}
+
+func (v *verifier) findDamagedHistory(ctx context.Context) (damaged []*damagedPack, _ error) {
 	for _, id := range sortedIDs(v.histories) {
 		h := v.histories[id]
 		for i, p := range slices.Concat(h.Current, h.Retired) {
@@ -21,37 +55,15 @@ func (v *verifier) checkHistories(ctx context.Context) error {
 			}
 			v.report.Packs++
 			v.report.Bytes += p.Bytes
-			damage := v.checkHistoryPack(ctx, p)
-			if err := v.addDamage(p.Name, damage); err != nil {
-				return err
-			}
-			if damage != nil {
-				damaged = append(damaged, p)
-				losses = append(losses, Loss{ID: id, Range: Range{p.First, p.End}, IsHistory: true})
+			if err := v.checkHistoryPack(ctx, p); IsDamage(err) {
+				loss := Loss{ID: id, Range: Range{p.First, p.End}, IsHistory: true}
+				damaged = append(damaged, &damagedPack{HistoryPack: p, cause: err, loss: loss})
+			} else if err != nil {
+				return nil, err
 			}
 		}
 	}
-	if len(losses) == 0 {
-		return nil
-	}
-	err := v.walkReadablePoints(ctx, func(c *Catalog) {
-		number := c.newestPoint()
-		for i, p := range damaged {
-			at := c.Position(losses[i].ID)
-			isValid := p.FirstPoint <= number && (p.EndPoint == 0 || number < p.EndPoint)
-			if isValid && max(p.First, StartOf(at)) < min(p.End, at.GetStart()) {
-				losses[i].Points = joinPointRanges(append(losses[i].Points, PointRange{number, number}))
-			}
-		}
-	})
-	if err != nil {
-		return err
-	}
-	for _, l := range losses {
-		v.report.Unrestorable = append(v.report.Unrestorable, l.Points...)
-	}
-	v.report.Losses = append(v.report.Losses, losses...)
-	return v.nameLosses(ctx)
+	return damaged, nil
 }
 
 func (v *verifier) checkHistoryPack(ctx context.Context, p *archivepb.HistoryPack) error {

@@ -3,6 +3,7 @@ package tiering_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive"
+	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/archive/store/storetest"
@@ -245,6 +247,27 @@ func TestAcceptedLossOfPartlyDeletedPack(t *testing.T) {
 		time.Sleep(time.Minute)
 		f.discard(1, 3, false)
 		f.await("the replacement", func() bool { return f.index().At(0).Name != damaged })
+	})
+}
+
+// The replica has the rest of the pack, and nothing has its deleted offsets.
+func TestRepairOfPartlyDeletedPack(t *testing.T) {
+	run(t, 1, uploadOnly, func(f *fixture) {
+		f.write(3, 0)
+		f.awaitUploaded()
+		f.deleteRecords(1)
+		f.flush()
+		damaged := f.index().At(1).Name
+		f.remove("packs/")
+		f.remove("history/")
+		f.must(f.leader().Archiver().Check(f.Context()))
+		f.await("a new pack", func() bool { return f.index().At(1).Name != damaged })
+		f.await("the end of the damage", func() bool {
+			a, err := archive.Open(f.Context(), f.store)
+			f.must(err)
+			return !slices.ContainsFunc(a.Summary().Damage, func(d *archivepb.Damage) bool { return d.Name == damaged })
+		})
+		f.expect(1, "1 2")
 	})
 }
 
