@@ -277,11 +277,23 @@ func (l *refilledLog) hasKnownLoss() bool {
 // mark returns what the node must know of the log. old is the mark of an earlier plan, or nil.
 func (l *refilledLog) mark(old *datadir.PendingRefill) *datadir.PendingRefill {
 	old = cmp.Or(old, &datadir.PendingRefill{})
+	// The consent to a counted loss does not cover the records that a rollback has lost.
+	acceptsEnd := slices.ContainsFunc(l.losses, func(loss finding.Loss) bool {
+		return !old.IsEndUnknown || loss.Count == finding.LossUnknown
+	})
 	return &datadir.PendingRefill{
 		HasHoles: old.HasHoles || l.hasDamagedBatches, Start: max(old.Start, l.Start),
 		UsedEnd: max(old.UsedEnd, l.usedEnd), AcceptsHoles: old.AcceptsHoles || l.hasKnownLoss(),
-		AcceptsEnd: old.AcceptsEnd || len(l.losses) > 0,
+		AcceptsEnd: old.AcceptsEnd || acceptsEnd, IsEndUnknown: old.IsEndUnknown,
 	}
+}
+
+// remainingMark returns what is left of an earlier mark after the plan has replaced the lost records itself.
+func (l *refilledLog) remainingMark(old *datadir.PendingRefill) *datadir.PendingRefill {
+	if old == nil || !old.IsEndUnknown {
+		return nil
+	}
+	return &datadir.PendingRefill{UsedEnd: old.UsedEnd, IsEndUnknown: true, AcceptsEnd: l.mark(old).AcceptsEnd}
 }
 
 // markRefills hands the partitions in d.refilled to the node, and states what they lose nevertheless. damaged is the
@@ -298,7 +310,7 @@ func (d *Draft) markRefills(damaged []*refilledLog) error {
 	for _, l := range damaged {
 		entry := marks[l.ID]
 		if d.refilled[l.name()] == nil {
-			entry.Pending = nil // this plan has replaced what an earlier one had left to the node
+			entry.Pending = l.remainingMark(entry.Pending)
 			marks[l.ID] = entry
 			continue
 		}

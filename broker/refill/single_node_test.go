@@ -10,7 +10,9 @@ import (
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/archive/store/storetest"
+	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/tick"
 	"chronik.dev/chronik/repair"
 )
@@ -223,6 +225,34 @@ func TestUncoveredHoleNeedsConsent(t *testing.T) {
 				f.repair("refill 3-3, lose 1-1")
 				f.start()
 				f.expectDurably("0:first=1 2:third=1 3:fourth=1 4:fifth=1")
+			})
+		})
+	}
+}
+
+// The consent to the loss of a batch does not cover what a rollback has lost, whether or not the archive helps.
+func TestRepairKeepsWaitAfterRollback(t *testing.T) {
+	t.Parallel()
+	for plan, values := range map[string][]string{"lose 1-1": {"second"}, "refill 0-0, lose 1-1": {"first", "second"}} {
+		t.Run(plan, func(t *testing.T) {
+			run(t, 1, 1, "", func(f *fixture) {
+				for _, record := range []string{"first=1", "second=1", "third=1"} {
+					f.writeSegments(record)
+					f.archive()
+				}
+				id := ident.TopicPartition{TopicID: f.leader().Image().Topics["t"].ID}
+				f.stop()
+				disk, waiting := f.nodes[0].Disk, &datadir.PendingRefill{IsEndUnknown: true}
+				f.must(datadir.WriteRefills(disk, brokertest.DataDir, datadir.Refills{id: {Pending: waiting}}))
+				f.losePacks("second")
+				for _, value := range values {
+					f.corrupt("t-0", value)
+				}
+				f.repair(plan)
+				got := datadir.ReadRefills(disk, brokertest.DataDir)[id].Pending
+				if got == nil || !got.IsEndUnknown || got.AcceptsEnd {
+					f.Errorf("the partition no longer waits: %+v", got)
+				}
 			})
 		})
 	}
