@@ -93,12 +93,15 @@ func (p *planner) addAborted(all []*stock) {
 		}
 		known := s.PartitionName // to the coordinators
 		known.Topic, _ = metadata.SplitHiddenName(s.Topic)
+		isUnfinished := func(t inventory.OpenTransaction) bool {
+			return isTracked[key{known, t.Producer}] && t.Epoch >= minEpochs[t.Producer]
+		}
 		orphans := where(s.result.Last.Open, func(t inventory.OpenTransaction) bool {
-			isUnfinished := isTracked[key{known, t.Producer}] && t.Epoch >= minEpochs[t.Producer]
-			return !isUnfinished && !isCommitted[txn.Producer{ID: t.Producer, Epoch: t.Epoch}]
+			return !isUnfinished(t) && !isCommitted[txn.Producer{ID: t.Producer, Epoch: t.Epoch}]
 		})
 		interrupted := where(s.listInterrupted(), func(t inventory.OpenTransaction) bool {
-			return !isTracked[key{known, t.Producer}] || !slices.ContainsFunc(s.result.Last.Open, t.IsSame)
+			i := slices.IndexFunc(s.result.Last.Open, t.IsSame)
+			return i < 0 || !isUnfinished(s.result.Last.Open[i])
 		})
 		for _, t := range slices.Concat(orphans, interrupted) {
 			t.Epoch = 0
