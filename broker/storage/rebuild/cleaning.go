@@ -24,11 +24,12 @@ func ShowsCleaning(l *salvage.Log) bool {
 			next = h.LastOffset() + 1
 			return true
 		})
-		if err != nil || gaps == 0 {
+		isEvident := gaps > 1 || isSparse
+		if err != nil || gaps == 0 || (!isEvident && !hasShrunk(l, s)) {
 			continue
 		}
 		found, err := segment.RebuildIndexes(l.FS, l.Dir, s.Base, s.Size, 0, false)
-		if err == nil && (gaps > 1 || isSparse || (found.SameTimeIdx && hasShrunk(l, s))) {
+		if err == nil && (isEvident || found.SameTimeIdx) {
 			return true
 		}
 	}
