@@ -304,12 +304,6 @@ func (r *dirReplay) readSource(p *sourcePartition, d *digest, lost func(Loss)) e
 // build completes the new directory.
 func (r *dirReplay) build() error {
 	fsys, out := r.o.FS, r.o.Out
-	// The copy has the same doubtful metadata as a source whose repair has put deletions on hold.
-	if reason := datadir.ReadDeletionHold(fsys, r.o.Dir); reason != "" {
-		if err := datadir.WriteDeletionHold(fsys, out, reason); err != nil {
-			return err
-		}
-	}
 	states, err := r.recoverCopy()
 	if err != nil {
 		return err
@@ -365,7 +359,8 @@ func isCopied(name string) bool {
 	return !strings.HasPrefix(name, "spare-") && !strings.HasSuffix(name, vfs.TempSuffix)
 }
 
-// copyAll copies the WAL, the Raft state, the evidence, the incident log, and the partition logs up to the checkpoint.
+// copyAll copies the WAL, the Raft state, the evidence, the partition logs up to the checkpoint, the incident log, and
+// the markers. Without the markers, the node would forget a rollback, a deletion hold or a planned refill.
 func (r *dirReplay) copyAll() error {
 	if err := r.checkDiskSpace(); err != nil {
 		return err
@@ -394,11 +389,7 @@ func (r *dirReplay) copyAll() error {
 			return err
 		}
 	}
-	incidentLog := filepath.Join(r.o.Dir, datadir.IncidentsFile)
-	if exists, err := vfs.Exists(r.o.FS, incidentLog); err != nil || !exists {
-		return err
-	}
-	return r.c.copyFile(incidentLog, filepath.Join(r.o.Out, datadir.IncidentsFile), -1)
+	return r.copyDir("", func(name string) bool { return name == datadir.IncidentsFile || datadir.IsMarker(name) })
 }
 
 // copyWAL copies wal/ without the freed segments. It only borrows the other segments, unless the source has damage.
