@@ -71,21 +71,37 @@ func (s *simulation) removeRecord(t *topic, _ arguments) {
 	r := t.records[content[s.Rand.IntN(len(content))].serial]
 	replicas := s.listTopics(t.home)[t.name].Partitions[0].Replicas
 	s.endNodes(t.home.stopAll, t.home.Machines...)
-	for _, m := range t.home.Machines {
-		if slices.Contains(replicas, int32(m.NodeID)) {
-			line := fmt.Sprintf("wal truncate %s --partition %s-0 --offset %d-%[3]d --apply --accept-loss 1",
-				m.DataDir(), t.name, r.offset)
-			result := s.exec(world.Command{Line: line})
-			if result.Code == exitRefused && t.mayHaveHistory && r.outcome != discarded {
-				skip("the record is in the history")
-				break
-			}
-			s.require(line, result.Err())
-			r.write = &write{outcome: discarded}
-			r.isRemoved = true
-		}
+	if s.removeFromReplicas(t, r, replicas) {
+		r.write = &write{outcome: discarded}
+		r.isRemoved = true
 	}
 	s.settle()
+}
+
+var advisedUndo = regexp.MustCompile(`chronik repair undo .*`)
+
+// removeFromReplicas reports whether it has removed a record from all replicas. If one of them knows that the history
+// has the record, the others get it back.
+func (s *simulation) removeFromReplicas(t *topic, r *record, replicas []int32) bool {
+	var undoLines []string
+	for _, m := range t.home.Machines {
+		if !slices.Contains(replicas, int32(m.NodeID)) {
+			continue
+		}
+		line := fmt.Sprintf("wal truncate %s --partition %s-0 --offset %d-%[3]d --apply --accept-loss 1",
+			m.DataDir(), t.name, r.offset)
+		result := s.exec(world.Command{Line: line})
+		if result.Code == exitRefused && t.mayHaveHistory {
+			for _, undo := range undoLines {
+				s.require(undo, s.exec(world.Command{Line: undo}).Err())
+			}
+			skip("the record is in the history")
+			return false
+		}
+		s.require(line, result.Err())
+		undoLines = append(undoLines, advisedUndo.FindString(result.Output()))
+	}
+	return true
 }
 
 // awaitArchive returns a time before which everything acknowledged is in the archive.
