@@ -277,23 +277,11 @@ func (l *refilledLog) hasKnownLoss() bool {
 // mark returns what the node must know of the log. old is the mark of an earlier plan, or nil.
 func (l *refilledLog) mark(old *datadir.PendingRefill) *datadir.PendingRefill {
 	old = cmp.Or(old, &datadir.PendingRefill{})
-	// The consent to a counted loss does not cover the records that a rollback has lost.
-	acceptsEnd := slices.ContainsFunc(l.losses, func(loss finding.Loss) bool {
-		return !old.IsEndUnknown || loss.Count == finding.LossUnknown
-	})
 	return &datadir.PendingRefill{
 		HasHoles: old.HasHoles || l.hasDamagedBatches, Start: max(old.Start, l.Start),
 		UsedEnd: max(old.UsedEnd, l.usedEnd), AcceptsHoles: old.AcceptsHoles || l.hasKnownLoss(),
-		AcceptsEnd: old.AcceptsEnd || acceptsEnd, IsEndUnknown: old.IsEndUnknown,
+		AcceptsEnd: old.AcceptsEnd || len(l.losses) > 0, IsEndUnknown: old.IsEndUnknown,
 	}
-}
-
-// remainingMark returns what is left of an earlier mark after the plan has replaced the lost records itself.
-func (l *refilledLog) remainingMark(old *datadir.PendingRefill) *datadir.PendingRefill {
-	if old == nil || !old.IsEndUnknown {
-		return nil
-	}
-	return &datadir.PendingRefill{UsedEnd: old.UsedEnd, IsEndUnknown: true, AcceptsEnd: l.mark(old).AcceptsEnd}
 }
 
 // markRefills hands the partitions in d.refilled to the node, and states what they lose nevertheless. damaged is the
@@ -310,7 +298,7 @@ func (d *Draft) markRefills(damaged []*refilledLog) error {
 	for _, l := range damaged {
 		entry := marks[l.ID]
 		if d.refilled[l.name()] == nil {
-			entry.Pending = l.remainingMark(entry.Pending)
+			entry.Pending = entry.Pending.AfterRepair() // this plan replaces the lost records itself
 			marks[l.ID] = entry
 			continue
 		}

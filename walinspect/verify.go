@@ -146,6 +146,7 @@ func (v *verifier) run() error {
 		if err := v.verifyDataDir(); err != nil {
 			return err
 		}
+		v.noteWaitingReplicas()
 		return v.verifyAgainstArchive()
 	case WALDir:
 		return v.verifyWAL(t.Path, wal.KindWAL, "")

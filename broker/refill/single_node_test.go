@@ -250,7 +250,7 @@ func TestRepairKeepsWaitAfterRollback(t *testing.T) {
 				}
 				f.repair(plan)
 				got := datadir.ReadRefills(disk, brokertest.DataDir)[id].Pending
-				if got == nil || !got.IsEndUnknown || got.AcceptsEnd {
+				if got == nil || !got.IsEndUnknown {
 					f.Errorf("the partition no longer waits: %+v", got)
 				}
 			})

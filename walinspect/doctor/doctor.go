@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/advice"
@@ -36,6 +37,8 @@ type Diagnosis struct {
 	// ReplacesWAL means that the node starts with an empty WAL, and relies on the other replicas for its records.
 	ReplacesWAL bool `json:"replaces_wal,omitempty"`
 	Doubts
+	// RolledBack has the sorted names of the replicas that wait for a recovery because they have gone back in time.
+	RolledBack []string `json:"replicas_rolled_back,omitempty"`
 	// Notes has facts about the volume, such as its takeover from Apache Kafka.
 	Notes []string `json:"notes,omitempty"`
 	// Kafka is set if the target is a node of Apache Kafka.
@@ -95,7 +98,7 @@ func VerifyAndDiagnose(
 	t := target{files}
 	d := &Diagnosis{Target: t.Path, Kind: t.Kind, Live: t.Live, Verdict: finding.Notice, Problems: []Problem{}}
 	problems := make([]*Problem, len(causes))
-	refilled := t.listPendingRefills()
+	refilled := t.listMarked(datadir.Refills.IsPending)
 	classify := func(f *finding.Finding) {
 		i := causeOf(f)
 		if problems[i] == nil {
@@ -116,6 +119,10 @@ func VerifyAndDiagnose(
 	}
 	d.Verdict = d.Verdict.Overall()
 	d.Notes = slices.Clone(verification.Notes)
+	d.RolledBack = t.listMarked(datadir.Refills.IsRolledBack)
+	for _, name := range d.RolledBack {
+		d.AddDoubt(name)
+	}
 	d.Membership = t.membershipName()
 	d.HasArchive = t.Membership().HasArchive()
 	// What a plan has already left to the node must not hide a problem that needs another plan.
@@ -157,6 +164,12 @@ func (t target) firstProblem(d *Diagnosis) *Problem {
 	none.Next, _ = t.NextCommand(&finding.Finding{Verdict: finding.Notice})
 	if t.Live {
 		none.Next = advice.Command("top") // the node is already running
+	}
+	if len(d.RolledBack) > 0 {
+		none.Diagnosis = "The files are intact, but the cluster needs a recovery."
+		if t.Live {
+			none.Next = advice.Command("recover")
+		}
 	}
 	return none
 }

@@ -3,12 +3,14 @@ package doctor
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // Remedy is what removes a problem. The checks only find causes; chooseRemedy chooses the remedy, and stepFor its
@@ -132,23 +134,27 @@ func (p *Problem) isRefilled() bool {
 	return p.Findings > 0 && !p.lacksRefill && p.cause.remedy.IsRecovery()
 }
 
-// listPendingRefills returns the directory names of the partitions that the node refills.
-func (t target) listPendingRefills() map[string]bool {
+// listMarked returns the sorted directory names of the partitions that have a mark in datadir.RefillFile.
+func (t target) listMarked(hasMark func(datadir.Refills, ident.TopicPartition) bool) (names []string) {
 	if t.Root == "" || t.Kafka {
 		return nil
 	}
-	names := map[string]bool{}
 	refills := datadir.ReadRefills(t.Disk, t.Root)
 	for id := range refills {
-		if topic, known := t.Membership().TopicName(id.TopicID); known && refills.IsPending(id) {
-			names[logstate.DirName(topic, id.Partition)] = true
+		if topic, known := t.Membership().TopicName(id.TopicID); known && hasMark(refills, id) {
+			names = append(names, logstate.DirName(topic, id.Partition))
 		}
 	}
+	slices.Sort(names)
 	return names
 }
 
 // isInPartitionDir reports whether a finding is in one of the named directories of topics/.
-func isInPartitionDir(f *finding.Finding, names map[string]bool) bool {
+func isInPartitionDir(f *finding.Finding, sortedNames []string) bool {
 	path := strings.Split(filepath.ToSlash(f.File), "/")
-	return len(path) > 1 && path[0] == datadir.TopicsDir && names[path[1]]
+	if len(path) < 2 || path[0] != datadir.TopicsDir {
+		return false
+	}
+	_, found := slices.BinarySearch(sortedNames, path[1])
+	return found
 }

@@ -115,7 +115,8 @@ func (r *Resyncer) MayRefill(id ident.TopicPartition) bool {
 		return false
 	}
 	_, isOffline := r.logs.OfflineEntry(id)
-	return r.marks.Pending(id) != nil || (isOffline && r.marks.HasSource())
+	pending := r.marks.Pending(id)
+	return (pending != nil && !pending.IsOnlyRollback()) || (isOffline && r.marks.HasSource())
 }
 
 // restoreOnlyReplica rebuilds an unreplicated log. It loses nothing unless a repair plan has recorded the consent.

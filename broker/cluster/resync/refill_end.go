@@ -163,7 +163,8 @@ func (f *Refiller) releaseOnlyReplica(
 	task resyncTask, l *partition.Log, w *partition.Refill, mark datadir.PendingRefill, usedEnd int64,
 ) error {
 	manager, end := f.replication.Manager(), l.LogEnd()
-	if (end < mark.UsedEnd || mark.IsEndUnknown) && !mark.AcceptsEnd &&
+	mark.IsEndUnknown = f.marks.IsEndUnknown(task.id) // the node may have noticed a rollback during the refill
+	if (mark.IsEndUnknown || (end < mark.UsedEnd && !mark.AcceptsEnd)) &&
 		!manager.IsLossAccepted(task.id, task.LeaderEpoch, replica.MissingTail) {
 		decision := replica.Decision{
 			Obstacle: replica.MissingTail, End: end, Committed: mark.UsedEnd, IsEndUnknown: mark.IsEndUnknown,

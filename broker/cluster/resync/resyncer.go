@@ -420,7 +420,7 @@ func (r *Resyncer) bringOnline(resynced []resyncedReplica) error {
 	for _, done := range resynced {
 		logs[done.id] = done.log
 		if len(done.Replicas) == 1 {
-			r.marks.MarkChecked(done.id, done.UncleanEpoch)
+			r.marks.MarkRebuilt(done.id, done.UncleanEpoch)
 		}
 	}
 	r.markParkedFiles(slices.Collect(maps.Values(logs)))

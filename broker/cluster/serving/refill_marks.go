@@ -77,7 +77,8 @@ func (m *RefillMarks) IsInUse() bool { return m.hasMarks.Load() || m.HasSource()
 // which the logs forget that. hasLostFrames means that the WAL may have lost whole partitions.
 func (m *RefillMarks) MarkPossibleLosses(isRolledBack, hasLostFrames bool) {
 	defer m.Store()
-	if isRolledBack {
+	// The lost marks of a member may have been the only record of a rollback.
+	if isRolledBack || (m.isLost && m.IsClustered()) {
 		m.MarkOnlyReplicas()
 	}
 	if !m.HasSource() {
@@ -104,10 +105,8 @@ func (m *RefillMarks) MarkOnlyReplicas() {
 	defer m.Store()
 	for _, t := range m.meta.Image().TopicsByID {
 		for index, p := range t.Partitions {
-			id := ident.TopicPartition{TopicID: t.ID, Partition: int32(index)}
-			isOnlyReplica := len(p.Replicas) == 1 && p.Replicas[0] == m.NodeID
-			if isOnlyReplica && m.logs.Entry(id).State != node.LogOffline && m.Pending(id) == nil {
-				m.MarkEndUnknown(id)
+			if len(p.Replicas) == 1 && p.Replicas[0] == m.NodeID {
+				m.MarkEndUnknown(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
 			}
 		}
 	}
@@ -164,13 +163,15 @@ func (m *RefillMarks) MarkEndUnknown(id ident.TopicPartition) {
 	m.update(id, func(r *datadir.Refill) {
 		r.Pending = new(*cmp.Or(r.Pending, &datadir.PendingRefill{}))
 		r.Pending.IsEndUnknown = true
-		r.Pending.AcceptsEnd = false
 	})
 }
 
-// SetPending marks a log.
+// SetPending marks a log. It keeps IsEndUnknown, which may have become true since the caller has read the mark.
 func (m *RefillMarks) SetPending(id ident.TopicPartition, p datadir.PendingRefill) {
-	m.update(id, func(r *datadir.Refill) { r.Pending = &p })
+	m.update(id, func(r *datadir.Refill) {
+		p.IsEndUnknown = p.IsEndUnknown || (r.Pending != nil && r.Pending.IsEndUnknown)
+		r.Pending = &p
+	})
 }
 
 // MarkChecked records that a log durably has everything that it can get from the archive.
@@ -183,6 +184,15 @@ func (m *RefillMarks) MarkChecked(id ident.TopicPartition, uncleanEpoch int32) {
 		r.CheckedEpoch = uncleanEpoch
 		delete(m.withoutArchive, id)
 	})
+}
+
+// MarkRebuilt is MarkChecked for an only replica that the resyncer has rebuilt. That ends no wait after a rollback.
+func (m *RefillMarks) MarkRebuilt(id ident.TopicPartition, uncleanEpoch int32) {
+	if rest := m.Pending(id).AfterRepair(); rest != nil {
+		m.SetPending(id, *rest)
+	} else {
+		m.MarkChecked(id, uncleanEpoch)
+	}
 }
 
 // TakeUnmarked reports whether MarkChecked has removed a pending refill since the last call.

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -14,5 +15,18 @@ func TestMemberOfEarlierRelease(t *testing.T) {
 	if err != nil || m.Addresses[1] != "127.0.0.1:9098" ||
 		!slices.Equal(m.OtherAddresses(), []string{"127.0.0.1:9106"}) {
 		t.Errorf("got %+v, error %v", m, err)
+	}
+}
+
+// TestMarkersAfterRecovery checks that an upgrade keeps the recovery epoch, and the wait of a restored replica.
+func TestMarkersAfterRecovery(t *testing.T) {
+	const dir = "../../../testdata/upgrade/recovery"
+	var m Member
+	if _, err := ReadMarker(vfs.OS, dir, MemberFile, &m); err != nil || m.RecoveryEpoch != 1 {
+		t.Errorf("got %+v, error %v", m, err)
+	}
+	marks, err := LoadRefills(vfs.OS, dir)
+	if err != nil || !slices.ContainsFunc(slices.Collect(maps.Keys(marks)), marks.IsRolledBack) {
+		t.Errorf("got %+v, error %v", marks, err)
 	}
 }

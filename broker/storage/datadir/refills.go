@@ -33,13 +33,27 @@ type PendingRefill struct {
 	HasHoles bool  `json:"holes,omitempty"`
 	Start    int64 `json:"start,omitempty"`   // the records before this offset were deleted
 	UsedEnd  int64 `json:"usedEnd,omitempty"` // the offsets before this one were used
-	// IsEndUnknown means that the log has gone back in time, and that no other replica shows where it ended.
+	// IsEndUnknown means that the log has gone back in time, and that no other replica shows where it ended. It waits
+	// for a consent that the running node receives, whatever AcceptsEnd says.
 	IsEndUnknown bool `json:"endUnknown,omitempty"`
 	// AcceptsHoles and AcceptsEnd let the only replica continue without the records that no source has.
 	AcceptsHoles bool `json:"acceptsHoles,omitempty"`
 	AcceptsEnd   bool `json:"acceptsEnd,omitempty"`
 	// HasFailed means that the node has found a loss which needs another repair plan.
 	HasFailed bool `json:"failed,omitempty"`
+}
+
+// IsOnlyRollback reports whether a log waits after a rollback, and no plan has left any damage to the node.
+func (p *PendingRefill) IsOnlyRollback() bool {
+	return p.IsEndUnknown && !p.HasHoles && !p.AcceptsHoles && !p.AcceptsEnd
+}
+
+// AfterRepair returns what is left of a mark, which may be nil, once the damage of its log is repaired.
+func (p *PendingRefill) AfterRepair() *PendingRefill {
+	if p == nil || !p.IsEndUnknown {
+		return nil
+	}
+	return &PendingRefill{UsedEnd: p.UsedEnd, IsEndUnknown: true}
 }
 
 // Removal is a range of records that an operator has removed on purpose.
@@ -55,7 +69,13 @@ type Removal struct {
 
 // IsPending reports whether a repair plan or a startup has left a partition to the running node.
 func (r Refills) IsPending(id ident.TopicPartition) bool {
-	return r[id].Pending != nil && !r[id].Pending.HasFailed
+	p := r[id].Pending
+	return p != nil && !p.HasFailed && !p.IsOnlyRollback()
+}
+
+// IsRolledBack reports whether a log waits for an operator because it has gone back in time.
+func (r Refills) IsRolledBack(id ident.TopicPartition) bool {
+	return r[id].Pending != nil && r[id].Pending.IsEndUnknown
 }
 
 type refillsFile struct {

@@ -101,6 +101,7 @@ func ReadDirectory(fsys vfs.FS, path string, wanted []Want, needsBytes func(topi
 	for _, w := range datadir.ReadWatermarks(fsys, path) {
 		committed[ident.TopicPartition{TopicID: w.TopicID, Partition: w.Partition}] = w.Offset
 	}
+	marks := datadir.ReadRefills(fsys, path)
 	all := make([]*Replica, len(wanted))
 	for i := range wanted {
 		var err error
@@ -116,6 +117,8 @@ func ReadDirectory(fsys vfs.FS, path string, wanted []Want, needsBytes func(topi
 			return nil, err
 		}
 		all[i].HighWatermark = max(all[i].HighWatermark, committed[wanted[i].ID()])
+		all[i].IsRolledBack = marks.IsRolledBack(wanted[i].ID())
+		all[i].IsEndKnown = all[i].IsEndKnown && !all[i].IsRolledBack
 	}
 	return all, nil
 }

@@ -41,7 +41,7 @@ type Replica struct {
 	// IsEndKnown means that the replica has had no record after Expected, unless its whole disk has gone back in time.
 	IsEndKnown bool `json:"end_known,omitempty"`
 	IsDamaged  bool `json:"damaged,omitempty"`
-	// IsRolledBack means that a serving node knows the replica to have gone back in time.
+	// IsRolledBack means that the node knows the replica to have gone back in time.
 	IsRolledBack bool `json:"rolled_back,omitempty"`
 	// Interrupted lists the transactions that count as aborted unless another copy fills a hole.
 	Interrupted []Interruption `json:"interrupted,omitempty"`

@@ -14,6 +14,8 @@ type Promise struct {
 	UsedEnd int64  `json:"usedEnd,omitempty"` // no new record gets an offset before this one
 	// LostWithin counts the lost offsets before KeptEnd.
 	LostWithin int64 `json:"lostWithin,omitempty"`
+	// IsCounted means that the plan has stated no loss of an unknown size.
+	IsCounted bool `json:"counted,omitempty"`
 	// HasHoles means that a replica has damaged batches, which its node may not have found yet.
 	HasHoles bool `json:"holes,omitempty"`
 	// SetAsideOn is the node that leads, and refills the partition from the files that it has set aside. It may be nil.
@@ -24,7 +26,7 @@ type Promise struct {
 func (p *Partition) Promise() Promise {
 	return Promise{
 		PartitionName: p.PartitionName, TopicID: p.TopicID, KeptEnd: p.KeptEnd, UsedEnd: p.UsedEnd,
-		LostWithin: p.Lost.Within(0, p.KeptEnd-1).Len(),
+		LostWithin: p.Lost.Within(0, p.KeptEnd-1).Len(), IsCounted: p.UnknownFrom == nil,
 	}
 }
 

@@ -56,7 +56,9 @@ func (p *planner) listKept(w *followup.Work) (kept []ident.PartitionName) {
 		promise, isStated := promises[s.PartitionName]
 		// A count does not see the files that were set aside. Their node leads only once it has read them.
 		isKept := promise.IsKeptBy(&s.result) || (promise.SetAsideOn != nil && s.layout != nil && s.layout.Leader < 0)
-		if !s.result.MayLose() || (isStated && promise.TopicID == s.TopicID && isKept) {
+		// The files of a stopped node need not show that they have gone back in time.
+		isUnderstated := promise.IsCounted && len(s.holdings) == 1 && s.holdings[0].IsRolledBack
+		if !s.result.MayLose() || (isStated && promise.TopicID == s.TopicID && isKept && !isUnderstated) {
 			kept = append(kept, s.PartitionName)
 		}
 	}

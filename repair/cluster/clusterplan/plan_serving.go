@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/api/stats"
 	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
@@ -83,6 +84,11 @@ func (p *planner) repairMember(ctx context.Context, s *subject) error {
 			break
 		}
 		isForced = false
+	}
+	for _, name := range s.latest.Local.RolledBack {
+		if topic, number, ok := logstate.SplitDirName(name); ok && len(s.steps) > 0 {
+			p.tally.addNames(ident.PartitionName{Topic: topic, Partition: number})
+		}
 	}
 	if l := &s.latest.Local; s.Service == nil && l.Starts != nil && !*l.Starts {
 		p.blockOnNode(s)

@@ -268,7 +268,7 @@ func (p *planner) addHolding(s *stock, h nodeHolding, shortfall repair.Shortfall
 
 	isInISR := s.layout != nil && slices.Contains(s.layout.ISR, h.Node) && h.Place == inventory.OnReplica
 	// Only a member of the ISR had every committed record, and only on the disk with which it was in the ISR.
-	h.ProvesEnd = h.IsEndKnown && !h.node.isRolledBack && (isInISR || s.layout == nil)
+	h.ProvesEnd = h.IsEndKnown && !h.IsRolledBack && !h.node.isRolledBack && (isInISR || s.layout == nil)
 	// The directory that a node creates for a replica that it has lost is no copy.
 	if h.ProvesEnd || h.IsLeading || !h.IsEndKnown || h.IsDamaged || isInISR || max(h.Expected, h.HighWatermark) > 0 {
 		s.holdings = append(s.holdings, h)

@@ -331,11 +331,12 @@ func (p *planner) noteAssessment(a *quorum.Assessment) {
 }
 
 // addIncomplete adds the partitions of which no in-sync replica is known to be complete. The repair of a partition's
-// only replica states the loss more exactly.
+// only replica states the loss more exactly, unless the replica has gone back in time.
 func (p *planner) addIncomplete(incomplete map[ident.PartitionName][]int32) {
 	for tp, replicas := range incomplete {
 		if len(replicas) != 1 || !slices.ContainsFunc(p.subjects, func(s *subject) bool {
-			return s.id() == replicas[0] && s.has(stepRepair)
+			return s.id() == replicas[0] && s.has(stepRepair) && !s.isRolledBack &&
+				!slices.Contains(s.latest.Local.RolledBack, tp.String())
 		}) {
 			p.tally.addNames(tp)
 		}
