@@ -140,6 +140,18 @@ func hasPack(packs []*archivepb.HistoryPack, name string) bool {
 	return slices.ContainsFunc(packs, func(p *archivepb.HistoryPack) bool { return p.Name == name })
 }
 
+// listReleasedDamage returns the damaged history packs that no longer serve clients.
+func (c *Catalog) listReleasedDamage() (names []string) {
+	for _, d := range c.state.Damage {
+		id, offsets, isHistory := ParseHistoryName(d.Name)
+		isServing := func(p *archivepb.HistoryPack) bool { return p.Name == d.Name && p.EndPoint == 0 }
+		if isHistory && !slices.ContainsFunc(c.History(id).Within(offsets), isServing) {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}
+
 func (c *Catalog) endHistory(e *archivepb.HistoryEnd) {
 	h := c.editHistory(e.Key)
 	h.State = nil

@@ -44,6 +44,8 @@ type Maintainer struct {
 	// intact holds the packs that an unfinished check has read without finding damage. The next run resumes that check,
 	// and does not download their records again.
 	intact map[string]bool
+	// releasedDamage is the result of listReleasedDamage after the last check.
+	releasedDamage map[string]bool
 }
 
 // RequestFullCheck makes the next Run read every object. It must not be called during Run.
@@ -150,6 +152,10 @@ func (m *Maintainer) prune(ctx context.Context, c *Catalog, record func(*archive
 // check lists the archive, reads the rows of all packs and a share of everything else, and removes unneeded records.
 func (m *Maintainer) check(ctx context.Context, c *Catalog, record func(*archivepb.Change)) error {
 	s := c.state
+	// Only a check can tell whether a point still needs a damaged history pack that has been released since.
+	for _, name := range c.listReleasedDamage() {
+		m.checkIsDue = m.checkIsDue || !m.releasedDamage[name]
+	}
 	if !m.checkIsDue && milliseconds(s.RunningMs-s.CheckedMs) < min(checkInterval, milliseconds(s.WindowMs)) {
 		return nil
 	}
@@ -196,6 +202,7 @@ func (m *Maintainer) check(ctx context.Context, c *Catalog, record func(*archive
 	}
 	m.checkIsDue, m.readsAll, m.intact = false, false, nil
 	record(&archivepb.Change{Change: &archivepb.Change_Check{Check: check}})
+	m.releasedDamage = setOf(c.listReleasedDamage())
 	for _, pack := range unneeded {
 		record(&archivepb.Change{Change: &archivepb.Change_Replace{Replace: &archivepb.Replacement{
 			Old: []string{pack.Name},

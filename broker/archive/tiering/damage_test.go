@@ -262,6 +262,8 @@ func TestRepairOfPartlyDeletedPack(t *testing.T) {
 		f.remove("history/")
 		f.must(f.leader().Archiver().Check(f.Context()))
 		f.await("a new pack", func() bool { return f.index().At(1).Name != damaged })
+		f.restart()
+		time.Sleep(time.Minute) // until the first maintenance
 		f.await("the end of the damage", func() bool {
 			a, err := archive.Open(f.Context(), f.store)
 			f.must(err)

@@ -21,8 +21,6 @@ type repairProgress struct {
 	reported map[string]bool // the damaged objects in the catalog, which have been suspects
 	lost     []archive.Range // what the last attempt could not find
 	retryAt  time.Time
-	// lacksDeleted means that an attempt could not find deleted offsets, so the catalog keeps their damaged object.
-	lacksDeleted bool
 }
 
 // repair writes the damaged packs and the holes of a history again. That includes a hole between the history and the
@@ -35,11 +33,7 @@ func (t *task) repair() error {
 	t.collectSuspects()
 	broken := t.head.Holes(needed)
 	if len(broken)+len(t.suspects) == 0 {
-		if t.lacksDeleted && len(t.reported) > 0 {
-			t.archiver.NoteDamage() // only a check can tell whether a point needs those offsets
-		}
 		t.lost = nil
-		t.lacksDeleted = false
 		return nil
 	}
 	accepted := t.health.acceptedLoss(t.id)
@@ -124,7 +118,6 @@ func (t *task) settleMissing(missing, accepted []archive.Range) error {
 		isAccepted := func(a archive.Range) bool { return a.First <= r.First && r.End <= a.End }
 		switch {
 		case r.First >= r.End:
-			t.lacksDeleted = true
 		case slices.ContainsFunc(accepted, isAccepted):
 			// The deleted offsets are replaced too, or the damaged object would stay in the catalog.
 			if err := t.discard(whole); err != nil {
