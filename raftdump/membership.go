@@ -131,13 +131,31 @@ func (m *Membership) isAsNewAs(c *logstate.Checkpoint) bool {
 	return !slices.ContainsFunc(c.Partitions, func(p logstate.State) bool { return p.RaftIndex > m.image.Index })
 }
 
+// findTopic returns the topic that has a name in the checkpoint, or nil. A partition whose directory is missing still
+// has the name from before its topic entered or left the trash.
+func (m *Membership) findTopic(recorded string) (found *metadata.Topic) {
+	if t := m.image.StoredTopic(recorded); t != nil {
+		return t
+	}
+	for _, t := range m.image.TopicsByID {
+		if t.Name != metadata.HiddenName(recorded, t.ID) && recorded != metadata.HiddenName(t.Name, t.ID) {
+			continue
+		}
+		if found != nil {
+			return nil // the trash has several topics of that name
+		}
+		found = t
+	}
+	return found
+}
+
 // Replicated reports whether the metadata lists a replica of the partition on another node. It is false if the
 // metadata is lost.
 func (m *Membership) Replicated(topic string, number int32) bool {
 	if m.image == nil {
 		return false
 	}
-	t := m.image.StoredTopic(topic)
+	t := m.findTopic(topic)
 	if t == nil || number < 0 || int(number) >= len(t.Partitions) {
 		return false
 	}
