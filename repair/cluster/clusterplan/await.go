@@ -21,7 +21,8 @@ const (
 	// maxStartupPause limits the pause between two surveys while a node is starting.
 	maxStartupPause = 3 * time.Second
 	// A partition may wait for something that the plan has not foreseen. The patience for that outlasts the fencing of
-	// a lost node, and the replica.lag.time.max.ms for which a new leader then waits for that node.
+	// a lost node, and the replica.lag.time.max.ms for which a new leader then waits for that node. If it hands the
+	// partition over, its successor waits as long again.
 	fencingPatience  = 15 * time.Second
 	minStallPatience = 45 * time.Second
 )
@@ -225,7 +226,7 @@ func (w *serviceWait) describeShortfall(nodes []*node) (waiting string, err erro
 		w.stalledSince = time.Time{}
 	case w.stalledSince.IsZero():
 		w.stalledSince = time.Now()
-	case time.Since(w.stalledSince) > max(fencingPatience+w.maxLag, minStallPatience):
+	case time.Since(w.stalledSince) > max(fencingPatience+2*w.maxLag, minStallPatience):
 		return "", exit.Errorf(exit.Failed, "the plan is applied, but the cluster still waits for %s; make a new "+
 			"plan, or see 'chronik cluster status'", waiting)
 	}

@@ -32,6 +32,7 @@ type Assessment struct {
 	isPatchy bool       // the survivors' own files show that state lacks entries
 	// unlisted has the members whose directory is not the one that state has registered for their node.
 	unlisted []*Survivor
+	behind   []*Survivor // see findBehind
 	// doubtfulEpoch is a recovery epoch after that of state which a lost node may have begun, or 0.
 	doubtfulEpoch uint32
 	// lostEpoch is a recovery epoch after that of state which a survivor has lost with its Raft state, or 0.
@@ -75,6 +76,7 @@ func Assess(all []*Survivor) (*Assessment, error) {
 	}
 	a.findAbsent()
 	a.judgeElection(history.Commit)
+	a.findBehind()
 	// A committed entry was in the logs of a majority. The best log has it unless all of these have lost their end.
 	// A learner of the survivors' configuration may have been promoted since, but only by a majority of its voters.
 	history.OpenEnded = history.Highest > history.Last || a.doubtfulEpoch > 0 ||
@@ -232,9 +234,40 @@ func (a *Assessment) IsRolledBack(s *Survivor) bool {
 
 // IsWALRolledBack reports whether a survivor's WAL is older than its node or another one knows it to have been.
 func (a *Assessment) IsWALRolledBack(s *Survivor) bool {
-	return s.Rollback != nil || (s.LSN > 0 && slices.ContainsFunc(a.members, func(witness *Survivor) bool {
+	if s.Rollback != nil || slices.Contains(a.behind, s) {
+		return true
+	}
+	return s.LSN > 0 && slices.ContainsFunc(a.members, func(witness *Survivor) bool {
 		return witness != s && witness.PeerLSNs[s.Directory] > s.LSN
-	}))
+	})
+}
+
+// findBehind finds the members with an intact in-sync replica that ends below the high watermark of another one. That
+// reveals a rollback although the witness has lost PeerLSNs with its WAL.
+func (a *Assessment) findBehind() {
+	if a.Obstacle != "" {
+		return // the ISRs may be older than the high watermarks
+	}
+	image := a.Image()
+	isInSync := func(s *Survivor, r *Replica) bool {
+		t := image.TopicsByID[parseID(r.TopicID)]
+		return t != nil && r.Partition >= 0 && int(r.Partition) < len(t.Partitions) &&
+			slices.Contains(t.Partitions[r.Partition].ISR, s.Node)
+	}
+	committed := map[partitionKey]int64{}
+	for _, witness := range a.members {
+		for _, r := range witness.Partitions {
+			if witness.LSN == 0 && isInSync(witness, &r) {
+				committed[r.key()] = max(committed[r.key()], r.HighWatermark)
+			}
+		}
+	}
+	for _, s := range a.members {
+		isBehind := func(r Replica) bool { return r.Problem == "" && r.End < committed[r.key()] && isInSync(s, &r) }
+		if slices.ContainsFunc(s.Partitions, isBehind) {
+			a.behind = append(a.behind, s)
+		}
+	}
 }
 
 // CanVote reports whether a survivor takes part in elections if it is started. One whose Raft state is damaged or
