@@ -94,13 +94,13 @@ func (t *Txn) IsPrepared() bool { return t.State == PrepareCommit || t.State == 
 // IsCommit reports whether the outcome of a prepared or completed transaction is a commit.
 func (t *Txn) IsCommit() bool { return t.State == PrepareCommit || t.State == CompleteCommit }
 
-// MinRecordEpoch returns the lowest producer epoch of the records of a transaction that is ongoing or being aborted,
+// MinRecordEpoch returns the lowest producer epoch of the records of a transaction that is ongoing or being ended,
 // and otherwise 0. A partition whose open transaction has a lower epoch has lost the marker of an earlier one.
 func (t *Txn) MinRecordEpoch() int16 {
 	switch t.State {
 	case Ongoing:
 		return t.Epoch
-	case PrepareAbort:
+	case PrepareAbort, PrepareCommit:
 		return max(t.Epoch-1, 0)
 	}
 	return 0

@@ -153,6 +153,7 @@ func (s *script) listProblems() (text string) {
 
 func (s *script) runProducer(step brokertest.Step, id string) string {
 	producer := s.producers[id]
+	producer.Epoch = int16(step.Int("epoch", int(producer.Epoch)))
 	result := make(chan txn.Code, 1)
 	update := func(p txn.Producer, code txn.Code) {
 		if code == txn.None {
@@ -166,7 +167,6 @@ func (s *script) runProducer(step brokertest.Step, id string) string {
 	case "commit", "abort":
 		s.nodes["home"].Transactions().EndTxn(id, producer, step.Verb == "commit", true, update)
 	case "add", "verify":
-		producer.Epoch = int16(step.Int("epoch", int(producer.Epoch)))
 		request := coordinator.AddPartitionsRequest{ID: id, Producer: producer, VerifyOnly: step.Verb == "verify"}
 		for _, topic := range step.Words[1:] {
 			request.Partitions = append(request.Partitions, ident.PartitionName{Topic: topic})

@@ -182,6 +182,17 @@ func (l *Log) ProducersInTxn() []ProducerInfo {
 	return l.producers.describeAll(segment.OpenTxns(l.producers.Txns(l.logEnd)))
 }
 
+// HasTxnBefore reports whether a producer has an open transaction whose epoch is below the given one.
+func (l *Log) HasTxnBefore(id int64, epoch int16) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.producers.SequenceOf(id).Known() {
+		return false
+	}
+	p := l.producers.describe(id)
+	return p.TxnStart >= 0 && p.Epoch < epoch
+}
+
 func (p *producerState) describeAll(ids []int64) []ProducerInfo {
 	out := make([]ProducerInfo, 0, len(ids))
 	for _, id := range ids {
