@@ -33,7 +33,7 @@ var (
 var fixedSeeds = []uint64{2, 3, 4, 5, 15, 20, 27, 45, 47, 49, 89, 119, 124, 129, 141, 150}
 
 // fixedArchiveSeeds run by default with an archive. They damage the WAL or the Raft log.
-var fixedArchiveSeeds = []uint64{3, 5, 24, 106, 368, 1018}
+var fixedArchiveSeeds = []uint64{3, 5, 24, 106, 368, 1018, 91095}
 
 // binaryDir holds the binary under the name chronik.
 var binaryDir string

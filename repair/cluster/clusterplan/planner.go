@@ -252,6 +252,7 @@ func (p *planner) examine(ctx context.Context, s *subject) error {
 	if e.Local.LacksIdentity() {
 		return nil // without an identity, the WAL cannot be judged
 	}
+	s.isRolledBack = s.isRolledBack || e.Local.HasProblem("rolled-back")
 	s.doubts.AllInDoubt = s.doubts.AllInDoubt || e.Local.AllInDoubt
 	for _, name := range e.Local.InDoubt {
 		s.doubts.AddDoubt(name)
