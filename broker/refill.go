@@ -38,13 +38,15 @@ func (b *Broker) markPossibleLosses() {
 	hasLostFrames := slices.ContainsFunc(b.Report().Findings, func(f recovery.WALFinding) bool {
 		return f.Verdict == finding.Corrupt || f.Verdict == finding.Ambiguous
 	})
-	b.replication.Marks.MarkPossibleLosses(b.guard.IsRolledBack(), hasLostFrames)
+	b.replication.Marks.MarkPossibleLosses(b.guard.MayLackRecords(), hasLostFrames)
 }
 
 // holdOnlyReplicas also covers the partitions that were created after a snapshot, and a rollback that is noticed late.
 func (b *Broker) holdOnlyReplicas() {
-	b.replication.Marks.MarkOnlyReplicas()
-	b.refiller.Wake()
+	if b.guard.MayLackRecords() {
+		b.replication.Marks.MarkOnlyReplicas()
+		b.refiller.Wake()
+	}
 }
 
 // SkipArchive lets partitions that wait for an unreadable archive continue without it, on whichever node they wait. It

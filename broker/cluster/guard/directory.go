@@ -54,6 +54,7 @@ type Directory struct {
 	wake         chan struct{} // holds a value while a member waits to be probed
 
 	rolledBack         atomic.Bool // the data directory was rolled back
+	onlyRaft           atomic.Bool // see datadir.Rollback
 	rollbackRegistered atomic.Bool // a registration has reported the rollback
 	hasStalePeers      atomic.Bool // see arePeersStale
 	summaries          summaryCache

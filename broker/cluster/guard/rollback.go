@@ -52,6 +52,7 @@ func (g *Directory) LoadRollbackMarker() {
 		marker = datadir.Rollback{Reason: err.Error(), Raft: true}
 	}
 	g.rolledBack.Store(found)
+	g.onlyRaft.Store(marker.OnlyRaft)
 	if marker.Raft {
 		g.suspended, g.suspendedIn = errors.New(marker.Reason), marker.RecoveryEpoch
 	}
@@ -72,7 +73,9 @@ func (g *Directory) liftSuspensionAfterRecovery() {
 // Raft state is affected, and not only the WAL.
 func (g *Directory) MarkRollback(cause error, includesRaft bool) {
 	g.rolledBack.Store(true)
-	marker := datadir.Rollback{Reason: cause.Error(), Raft: includesRaft, RecoveryEpoch: g.meta.RecoveryEpoch()}
+	marker := datadir.Rollback{
+		Reason: cause.Error(), Raft: includesRaft, OnlyRaft: g.onlyRaft.Load(), RecoveryEpoch: g.meta.RecoveryEpoch(),
+	}
 	if err := g.Dir.SetMarker(datadir.RolledBackFile, marker); err != nil {
 		g.life.Fail(errors.Join(cause, err))
 	}
@@ -290,10 +293,12 @@ func (g *Directory) CheckRecoveredWAL() {
 func (g *Directory) checkWALRollbackLocked() {
 	// Both a probe and the recovery of the WAL call this, in either order. The comparison needs the WAL to be open, and
 	// a rollback is reported only once.
-	if !g.walOpen || g.walLSN >= g.peerRecorded.LSN || g.rolledBack.Load() {
+	if !g.walOpen || g.walLSN >= g.peerRecorded.LSN || g.MayLackRecords() {
 		return
 	}
-	g.MarkRollback(ErrRolledBack, false)
+	g.onlyRaft.Store(false)
+	g.rollbackRegistered.Store(false)
+	g.MarkRollback(ErrRolledBack, g.suspended != nil)
 	g.incidents.ReportStateLoss(datadir.WALDir, "", fmt.Sprintf(
 		"the WAL had reached LSN %[2]d, and was found at %[1]d: the disk was restored to an older state; "+
 			"its replicas copy what they lack from other nodes", g.walLSN, g.peerRecorded.LSN), ErrRolledBack)
@@ -346,6 +351,7 @@ func (g *Directory) checkStaleRaft() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.peerRecorded.RaftIndex = max(g.peerRecorded.RaftIndex, stale.Index)
+	g.onlyRaft.Store(!g.MayLackRecords())
 	g.suspendLocked(fmt.Errorf("%w: %w", ErrRolledBack, stale))
 	return nil
 }
@@ -393,6 +399,9 @@ func (g *Directory) MarkRollbackRegistered() {
 
 // IsRolledBack reports whether the data directory was found to be rolled back.
 func (g *Directory) IsRolledBack() bool { return g.rolledBack.Load() }
+
+// MayLackRecords is IsRolledBack, unless the rollback has affected only raft/.
+func (g *Directory) MayLackRecords() bool { return g.rolledBack.Load() && !g.onlyRaft.Load() }
 
 // IsRollbackRegistered reports whether a registration has reported the rollback.
 func (g *Directory) IsRollbackRegistered() bool { return g.rollbackRegistered.Load() }

@@ -57,6 +57,8 @@ func (m Member) OtherAddresses() (addresses []string) {
 type Rollback struct {
 	Reason string `json:"reason"`
 	Raft   bool   `json:"raft"` // raft/ is affected, so the member must not vote
+	// OnlyRaft means that the other files are newer than raft/, and that no node knows a later end of the WAL.
+	OnlyRaft bool `json:"onlyRaft,omitempty"`
 	// RecoveryEpoch is that of the metadata in raft/. A later recovery of the controller quorum replaces raft/, and the
 	// field Raft then no longer applies.
 	RecoveryEpoch uint32 `json:"recoveryEpoch,omitempty"`

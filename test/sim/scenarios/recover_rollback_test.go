@@ -3,11 +3,15 @@ package scenarios
 import (
 	"fmt"
 	"path"
+	"strings"
 	"testing"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/vfs"
+	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/test/sim/world"
 )
 
 // In these tests an only replica goes back in time, and something else happens to it too. No consent to another loss
@@ -113,6 +117,46 @@ func TestRollbackToDamagedCopy(t *testing.T) {
 					}
 				}, settings...)
 			})
+		}
+	}
+}
+
+// A copy of raft/ that is older than the other files costs no records, unless those files have gone back too.
+func TestRollbackOfRaftAlone(t *testing.T) {
+	t.Parallel()
+	for _, isWALRestored := range []bool{false, true} {
+		t.Run(fmt.Sprint("wal=", isWALRestored), func(t *testing.T) {
+			clitest.Run(t, 1, func(w *world.World) {
+				in := newIncident(w, 3, waitSetting)
+				old := in.snapshot()[0]
+				if isWALRestored {
+					in.rollBackOnlyReplica()
+				} else {
+					in.MustRun("topic create solo -p 3 -r 1")
+					in.produce("solo", 6)
+					in.Stop()
+				}
+				in.restoreRaft(in.node(1), old)
+				if isWALRestored {
+					in.recoverRollback()
+					return
+				}
+				in.Start()
+				in.AwaitHealthy()
+				in.checkRecords()
+			})
+		})
+	}
+}
+
+func (in *incident) restoreRaft(m *world.Machine, old *vfstest.Mem) {
+	in.remove(m, datadir.RaftDir)
+	for _, name := range old.Files() {
+		if strings.HasPrefix(name, path.Join(m.DataDir(), datadir.RaftDir)+"/") {
+			content, err := old.Bytes(name)
+			in.w.Must(err)
+			in.w.Must(vfs.MkdirAll(m.Disk(), path.Dir(name)))
+			in.w.Must(vfs.WriteFile(m.Disk(), name, content))
 		}
 	}
 }
