@@ -54,6 +54,12 @@ func (b *Broker) describeService(image *metadata.Image) *stats.Service {
 			b.addPartitionService(s, image, t, int32(index))
 		}
 	}
+	for id, r := range image.Brokers {
+		if !r.Fenced {
+			s.Unfenced = append(s.Unfenced, id)
+		}
+	}
+	slices.Sort(s.Unfenced)
 	b.addTrashService(s, image)
 	for _, r := range b.BlockedReplicas() {
 		switch r.Obstacle {

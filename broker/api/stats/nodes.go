@@ -118,6 +118,8 @@ type Service struct {
 	LacksFollowers []ident.PartitionName `json:"lacks_followers,omitempty"`
 	// AwaitsArchive lists the partitions that wait for an archive which this node cannot read. No election helps them.
 	AwaitsArchive []ident.PartitionName `json:"awaits_archive,omitempty"`
+	// Unfenced has the sorted IDs of the nodes that the metadata still takes to be serving.
+	Unfenced []int32 `json:"unfenced,omitempty"`
 }
 
 // NeedsRepair reports whether a node serves, but has files that only a repair plan can fix. s may be nil.

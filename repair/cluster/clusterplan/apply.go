@@ -78,6 +78,11 @@ func (s *survey) isSettled() bool {
 	waits := map[ident.PartitionName]bool{}
 	var unserved []ident.PartitionName
 	for _, n := range where(s.nodes, func(n *node) bool { return n.Service != nil }) {
+		// No node reports the partitions of a stopped leader until that is fenced.
+		isUnfenced := func(stopped *node) bool { return slices.Contains(n.Service.Unfenced, stopped.id()) }
+		if slices.ContainsFunc(s.inState(stats.StateStopped), isUnfenced) {
+			return false
+		}
 		unserved = append(unserved, n.Service.Unserved...)
 		for _, tp := range slices.Concat(n.Service.Unrepairable, n.Service.AwaitsArchive) {
 			waits[tp] = true
