@@ -16,7 +16,7 @@ func TestStallPatienceFollowsTheReplicaLag(t *testing.T) {
 	for _, test := range []struct {
 		maxLagMs string
 		patience time.Duration
-	}{{"1000", 45 * time.Second}, {"30000", 45 * time.Second}, {"120000", 135 * time.Second}} {
+	}{{"1000", 45 * time.Second}, {"30000", 75 * time.Second}, {"120000", 255 * time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
 			cfg := config.New()
 			if err := cfg.Set("replica.lag.time.max.ms", test.maxLagMs, config.Flag, ""); err != nil {
