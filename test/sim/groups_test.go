@@ -25,6 +25,8 @@ type group struct {
 	topic   *topic
 	site    *site
 	members []*member
+	// minStay is added to the time after which a member leaves and joins again.
+	minStay time.Duration
 
 	output *topic  // nil unless the group transforms its records in transactions
 	zombie *zombie // or nil
@@ -70,7 +72,7 @@ func (s *simulation) startGroup(g *group) {
 		m.kill = kill
 		options := slices.Clip(append(s.optionsFor(g.site), kgo.WithContext(process)))
 		m.start(func(ctx context.Context) {
-			ctx, cancel := context.WithTimeout(ctx, 20*s.pace+rand.N(60*s.pace))
+			ctx, cancel := context.WithTimeout(ctx, g.minStay+20*s.pace+rand.N(60*s.pace))
 			defer cancel()
 			s.runMember(ctx, g, i, options)
 		})

@@ -165,11 +165,16 @@ func TestMirrorStopCopiesOffsets(t *testing.T) {
 			consume t1 g2 consumer
 			wait 3s
 			suspend g1
+			suspend g2`)
+		s.groups["g2"].minStay = time.Hour // the link would move the group as soon as it is empty
+		s.runScript(`resume g2
+			wait 3s
 			cluster 1
 			mirror-start t1 --forward-writes=false`)
 		// Group g2 still runs on the source, so another instance waits on the target until the link stops.
 		waiting := newGroup("g2", "consumer", s.topics["t1"], s.lastSite())
 		waiting.mayRepeat = true
+		waiting.minStay = time.Hour
 		s.startGroup(waiting)
 		defer waiting.stop()
 		checkDryRun := func(command, groups string) {
