@@ -12,8 +12,11 @@ import (
 	"chronik.dev/chronik/broker/archive/store/storetest"
 	"chronik.dev/chronik/broker/brokertest"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logdir"
+	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/tick"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/repair"
 )
 
@@ -40,6 +43,22 @@ func TestLostWAL(t *testing.T) {
 		f.archive()
 		f.expectDurably("0:a=1 1:b=1 2:c=1 3:new=1")
 		f.expectIncident("lacks the archived offsets", false)
+	})
+}
+
+// A power loss can keep the entry of an abort, and lose its marker.
+func TestLostWALDropsAbortAfterEnd(t *testing.T) {
+	run(t, 1, 1, "", func(f *fixture) {
+		f.write("a=1")
+		f.stop()
+		disk, dir := f.nodes[0].Disk, brokertest.DataDir+"/topics/t-0"
+		entry := segment.EncodeAbortedTxns([]segment.AbortedTxn{{ProducerID: 7, FirstOffset: 1, LastOffset: 2}})
+		f.must(vfs.WriteFile(disk, dir+"/"+segment.TxnIndex.Name(0), entry))
+		f.remove("wal")
+		f.repair("unknown from 1")
+		if left, err := logdir.ReadAborted(disk, dir, 0); err != nil || len(left) > 0 {
+			f.Errorf("the index lists %v, error %v", left, err)
+		}
 	})
 }
 

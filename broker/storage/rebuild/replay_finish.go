@@ -40,7 +40,7 @@ func (r *Replay) Finish() error {
 		}
 	}
 	// The .txnindex files may lack the replayed aborts, or list aborts whose markers are no longer in the log.
-	if !r.opts.ReadOnly && r.modified {
+	if !r.opts.ReadOnly && (r.modified || r.listsAbortAfterEnd()) {
 		if err := logdir.UpdateTxnIndexes(r.env.FS, r.dir, r.st.Segments, r.txnIndexedTo, r.producers.Aborted(r.st.End),
 			&r.sums); err != nil {
 			return r.readError(r.dir, 0, err)
@@ -208,6 +208,13 @@ func (r *Replay) removeUnlisted() (cleanShutdown bool, err error) {
 		}
 	}
 	return cleanShutdown, nil
+}
+
+// listsAbortAfterEnd reports whether the active .txnindex has an entry whose marker was lost with the end of the log.
+// That entry would hide the producer's next transaction at those offsets.
+func (r *Replay) listsAbortAfterEnd() bool {
+	aborted, _ := logdir.ReadAborted(r.env.FS, r.dir, r.st.ActiveSegment().Base) // opening the log reports an error
+	return len(aborted) > 0 && aborted[len(aborted)-1].LastOffset >= r.st.End
 }
 
 // isSnapshotIntact reports whether a producer snapshot can be decoded. A power loss during shutdown can leave an empty
