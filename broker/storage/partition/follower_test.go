@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal/writer"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
@@ -330,6 +331,27 @@ func TestStartAt(t *testing.T) {
 				t.Fatalf("a batch from before the log start is appended again: %+v", a)
 			}
 		}
+	}
+}
+
+// TestStartAtWithoutDirectory replays the start of a log whose directory is lost.
+func TestStartAtWithoutDirectory(t *testing.T) {
+	r, cfg := newRig(t), logstate.DefaultConfig()
+	cfg.Replicated = true
+	l := r.create(cfg)
+	st := r.durableCheckpoint(l)
+	l.Follow(1)
+	if err := l.StartAt(0, segment.ProducerTable{}); err != nil {
+		t.Fatal(err)
+	}
+	r.wal.wait.Wait()
+	again := &rig{t: t, fs: r.fs.Kill(), wal: r.wal, now: r.now, saved: map[string][]byte{}}
+	if err := vfs.RemoveAll(again.fs, l.dir); err != nil {
+		t.Fatal(err)
+	}
+	again.reopen(st, cfg)
+	if _, err := logdir.ReadSnapshot(again.fs, l.dir, 0); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -81,11 +81,8 @@ func (c *cursor) openForWriting() error {
 	}
 	var err error
 	if c.file == nil {
-		// The directory may be missing if the partition was empty.
-		if exists, err := vfs.Exists(c.r.env.FS, c.r.dir); err == nil && !exists {
-			if err := c.r.makeDir(); err != nil {
-				return err
-			}
+		if err := c.r.makeMissingDir(); err != nil {
+			return err
 		}
 		c.seg, err = segment.Create(c.r.env.FS, c.r.dir, c.base(), c.r.st.ActiveSegment().Index.SegmentOptions())
 	} else {

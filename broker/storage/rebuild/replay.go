@@ -135,6 +135,14 @@ func NewReplay(env *Env, st logstate.State, opened wal.LSN, cfg logstate.Config,
 	return r, nil
 }
 
+// makeMissingDir creates a lost directory again. The caller knows that the log needs none of its files.
+func (r *Replay) makeMissingDir() error {
+	if exists, err := vfs.Exists(r.env.FS, r.dir); err == nil && !exists {
+		return r.makeDir()
+	}
+	return nil
+}
+
 func (r *Replay) makeDir() error {
 	if r.opts.ReadOnly {
 		return nil

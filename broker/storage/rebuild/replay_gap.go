@@ -20,6 +20,9 @@ func (r *Replay) FillGap(to int64) error {
 		if r.opts.ReadOnly {
 			return nil
 		}
+		if err := r.makeMissingDir(); err != nil {
+			return err
+		}
 		if err := logdir.WriteSnapshot(r.env.FS, r.dir, to, r.producers.Snapshot(to)); err != nil {
 			return fmt.Errorf("replay %s: %w", r.st.Dir, err)
 		}

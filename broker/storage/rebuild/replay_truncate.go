@@ -34,6 +34,9 @@ func (r *Replay) applyStart(f *wal.Frame) error {
 	if r.opts.ReadOnly {
 		return nil
 	}
+	if err := r.makeMissingDir(); err != nil {
+		return err
+	}
 	if err := logdir.WriteSnapshot(r.env.FS, r.dir, f.First, r.producers.Snapshot(f.First)); err != nil {
 		return errors.Join(fmt.Errorf("replay %s", r.st.Dir), err)
 	}
