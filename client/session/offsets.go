@@ -68,12 +68,24 @@ type OffsetRange struct {
 	Err                error // why the offsets are unknown, for example because there is no leader
 }
 
+// blockedAfter is the longest that a leader rejects ListOffsets before its partition counts as blocked.
+const blockedAfter = 10 * time.Second
+
 // ListOffsets calls list, one of the offset-listing methods of s.Admin. A Kafka error that affects only some
 // partitions, such as a missing leader, is returned in their entries, so that the offsets of the others remain usable.
 func (s *Session) ListOffsets(
 	action string, list func(context.Context, ...string) (kadm.ListedOffsets, error), topics ...string,
 ) (kadm.ListedOffsets, error) {
+	began := time.Now()
 	all, err := list(s.Ctx, topics...)
+	if all.Error() == nil {
+		s.hasBlockedPartition.Store(false)
+	} else if time.Since(began) > min(s.timeout/2, blockedAfter) {
+		// The retries may have used up the timeout. The command needs time for the other partitions, and its further
+		// listings need not wait again.
+		s.hasBlockedPartition.Store(true)
+		s.RenewTimeout()
+	}
 	var shards *kadm.ShardErrors
 	if err == nil {
 		return all, nil

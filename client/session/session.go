@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -51,6 +52,8 @@ type Session struct {
 	timeout        time.Duration
 	contextName    string                             // of the named context in use, if any
 	offlineByTopic map[string][]health.OfflineReplica // cache of explainOffline
+	// hasBlockedPartition means that the retries of ListOffsets were in vain. Forks share it.
+	hasBlockedPartition *atomic.Bool
 }
 
 // Close cancels the session's context and closes its client.
@@ -99,8 +102,15 @@ func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 	if strings.Contains(c.Address, "://") {
 		c.Address = strings.Join(seeds, ",")
 	}
+	hasBlockedPartition := new(atomic.Bool)
+	retryTimeout := func(key int16) time.Duration {
+		if key == kmsg.ListOffsets.Int16() && hasBlockedPartition.Load() {
+			return time.Nanosecond // 0 would mean no limit
+		}
+		return c.Timeout
+	}
 	opts = append([]kgo.Opt{
-		kgo.SeedBrokers(seeds...), kgo.ClientID("chronik"), kgo.RetryTimeout(c.Timeout),
+		kgo.SeedBrokers(seeds...), kgo.ClientID("chronik"), kgo.RetryTimeoutFn(retryTimeout),
 		kgo.SoftwareNameAndVersion("chronik", c.SoftwareVersion), allowOperations(),
 	}, append(c.Dialer.Options(min(dialTimeout, c.Timeout)), opts...)...)
 	client, err := kgo.NewClient(opts...)
@@ -110,6 +120,7 @@ func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 	s := &Session{
 		Client: client, Admin: kadm.NewClient(client), Address: c.Address, Dialer: c.Dialer, parent: ctx,
 		timeout: c.Timeout, contextName: c.ContextName, Advice: advice.FromContext(ctx),
+		hasBlockedPartition: hasBlockedPartition,
 	}
 	s.Ctx, s.Cancel = context.WithTimeout(ctx, c.Timeout)
 	s.Admin.SetTimeoutMillis(int32(min(c.Timeout.Milliseconds(), 1<<30)))

@@ -95,12 +95,10 @@ func describeTopics(s *session.Session, names []string) ([]*topicInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.RenewTimeout() // the retries for a blocked partition may have used it up
 	ends, err := s.ListOffsets("read the end offsets", s.Admin.ListEndOffsets, names...)
 	if err != nil {
 		return nil, err
 	}
-	s.RenewTimeout()
 	sizes := s.ReplicaSizes(all.TopicsSet())
 	var infos []*topicInfo
 	for _, name := range names {

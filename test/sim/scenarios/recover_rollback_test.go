@@ -62,6 +62,13 @@ func TestRollbackOutlastsOtherEvents(t *testing.T) {
 			in.w.Must(checkContains(in.typeIn("wal verify "+dir).Output(), "blocks 2 partitions", "chronik recover"))
 			in.w.Must(checkContains(in.typeIn("doctor "+dir).Output(), "the cluster needs a recovery"))
 		},
+		"inspection": func(in *incident) {
+			in.Start()
+			time.Sleep(30 * time.Second)
+			in.w.Must(checkContains(in.MustRun("topic describe solo"), "10 records"))
+			in.w.Must(checkContains(in.MustRun("group describe billing"), "lag unknown", "no leader that responds"))
+			in.Stop()
+		},
 		"lost log":       (*incident).removeOnlyLog,
 		"lost other log": func(in *incident) { in.remove(in.node(1), "topics/other-*") },
 		"corrupt batch": func(in *incident) {
