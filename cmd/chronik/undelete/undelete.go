@@ -64,7 +64,7 @@ func list(a *output.App, s *session.Session) error {
 		a.Warn("the list may be incomplete: " + text)
 	}
 	return output.PrintDocument(a, "undelete", all, func(all inventory, w io.Writer) error {
-		return printInventory(all, s.Advice, w)
+		return printInventory(all, s, w)
 	})
 }
 
@@ -78,7 +78,25 @@ func formatTime(t time.Time) string {
 
 func formatLeft(ms int64) string { return humanize.Duration(float64(max(ms, 0)) / 1000) }
 
-func printInventory(all inventory, scope advice.Scope, w io.Writer) error {
+// adviseUndelete returns the command that brings a topic back. It chooses a free name if another topic has the old one.
+func adviseUndelete(s *session.Session, topic string) advice.Step {
+	const maxStem = 240 // a name has at most 249 characters
+	step := s.Advice.Command("undelete topic", topic)
+	s.RenewTimeout()
+	existing, _ := s.Admin.ListTopics(s.Ctx) // after an error, the command itself reports a name that is in use
+	if !existing.Has(topic) {
+		return step
+	}
+	stem := topic[:min(len(topic), maxStem)] + "-old"
+	name := stem
+	for i := 2; existing.Has(name); i++ {
+		name = fmt.Sprint(stem, i)
+	}
+	return step.Flag("--as", name)
+}
+
+func printInventory(all inventory, s *session.Session, w io.Writer) error {
+	scope, lastTopic := s.Advice, ""
 	topics := output.Table{To: w, Headers: []string{"TOPIC", "ID", "DELETED", "KEPT FOR", "PARTITIONS", "SIZE"}}
 	groups := output.Table{To: w, Headers: []string{"GROUP", "ID", "SAVED", "KEPT FOR", "PARTITIONS", "BEFORE"}}
 	var errs []error
@@ -91,12 +109,13 @@ func printInventory(all inventory, scope advice.Scope, w io.Writer) error {
 				scope.Command("topic restore", t.Topic).Switch("--cancel", "--apply").Quoted()))
 			continue
 		}
-		next = []advice.Step{scope.Command("undelete topic", t.Topic)}
+		lastTopic = t.Topic
 		topics.Row(t.Topic, t.ID, formatTime(t.Deleted), formatLeft(t.LeftMS),
 			strconv.Itoa(t.Partitions), kafkatext.Size(t.Bytes))
 	}
-	if len(next) > 0 {
+	if lastTopic != "" {
 		errs = append(errs, topics.Flush())
+		next = append(next, adviseUndelete(s, lastTopic))
 	}
 	for _, g := range all.Groups {
 		groups.Row(g.Group, strconv.FormatInt(g.ID, 10), formatTime(g.Saved),
