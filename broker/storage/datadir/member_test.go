@@ -25,6 +25,10 @@ func TestMarkersAfterRecovery(t *testing.T) {
 	if _, err := ReadMarker(vfs.OS, dir, MemberFile, &m); err != nil || m.RecoveryEpoch != 1 {
 		t.Errorf("got %+v, error %v", m, err)
 	}
+	var r Rollback
+	if _, err := ReadMarker(vfs.OS, dir, RolledBackFile, &r); err != nil || !r.Raft || !r.OnlyRaft {
+		t.Errorf("got %+v, error %v", r, err)
+	}
 	marks, err := LoadRefills(vfs.OS, dir)
 	if err != nil || !slices.ContainsFunc(slices.Collect(maps.Keys(marks)), marks.IsRolledBack) {
 		t.Errorf("got %+v, error %v", marks, err)

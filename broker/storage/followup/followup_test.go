@@ -31,10 +31,12 @@ func TestOnlyCommittedWorkCounts(t *testing.T) {
 }
 
 func TestStoredSampleKeepsItsFields(t *testing.T) {
-	f := File{FS: vfs.OS, Dir: "../../../testdata/upgrade/follow-up"}
-	want, readErr := os.ReadFile(f.path(activeFile))
-	got, err := json.Marshal(f.Read())
-	if err := errors.Join(readErr, err); err != nil || !bytes.Equal(got, bytes.TrimSpace(want)) {
-		t.Fatalf("got %s and %v", got, err)
+	for _, sample := range []string{"follow-up", "recovery"} {
+		f := File{FS: vfs.OS, Dir: "../../../testdata/upgrade/" + sample}
+		want, readErr := os.ReadFile(f.path(activeFile))
+		got, err := json.Marshal(f.Read())
+		if err := errors.Join(readErr, err); err != nil || !bytes.Equal(got, bytes.TrimSpace(want)) {
+			t.Fatalf("got %s and %v", got, err)
+		}
 	}
 }
