@@ -46,6 +46,11 @@ func (c *Callers) Add(caller Caller) {
 	defer c.mu.Unlock()
 	if i := slices.IndexFunc(c.all, func(known Caller) bool { return known.Address == caller.Address }); i >= 0 {
 		caller.IsInvitation = caller.IsInvitation || c.all[i].IsInvitation
+		// A node that a recovery has halted gives only its address. Its warning must outlast a plan that is cancelled.
+		if caller.ClusterID == "" && caller.Member == 0 {
+			caller.Member = c.all[i].Member
+			caller.Commit = c.all[i].Commit
+		}
 		c.all = slices.Delete(c.all, i, i+1)
 	}
 	caller.Time = time.Now()

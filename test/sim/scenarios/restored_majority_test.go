@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,5 +60,34 @@ func TestRestoredVotersWaitForNewerLearner(t *testing.T) {
 		in.recover("")
 		in.AwaitHealthy()
 		in.MustRun("topic describe later")
+	})
+}
+
+// The only node that knows of the rollback fails while a plan is staged on it, so the plan is cancelled.
+func TestRestoredMajorityWaitsAfterCancelledPlan(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.restoreAllButLast()
+		in.remove(in.node(3), "raft/*.wal")
+		disks, cancelled := in.snapshot(), 0
+		for writes := 1; writes < 200; writes *= 3 {
+			for i, m := range in.Machines {
+				m.SetDisk(disks[i].Kill())
+			}
+			in.restart()
+			_, apply := in.plan(in.recoverLine())
+			in.node(3).KillAfterWrites(writes)
+			r := in.typeIn(apply + " --timeout 30s")
+			time.Sleep(20 * time.Second)
+			if strings.Contains(r.Stderr, "nothing was changed") {
+				cancelled++
+				in.expectWaiting(in.node(1), in.node(2))
+			} else if strings.Contains(r.Output(), "committed plan") {
+				in.w.Must(checkContains(in.runAt(1, "topic list").Output(), "later"))
+			}
+			in.crash()
+		}
+		if cancelled == 0 {
+			in.w.Errorf("no plan was cancelled")
+		}
 	})
 }
