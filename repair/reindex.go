@@ -8,12 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
@@ -35,6 +37,7 @@ func Reindex(d *Draft, topic string, number int32) error {
 		return err
 	}
 	found := false
+	outcomes := sync.OnceValue(d.predictReplay)
 	for i := range ck.Partitions {
 		st := &ck.Partitions[i]
 		if topic != "" && (st.Topic != topic || st.Partition != number) {
@@ -46,8 +49,16 @@ func Reindex(d *Draft, topic string, number int32) error {
 			d.AddSummary("%s is skipped, because its directory is missing", st.Dir)
 			continue
 		}
-		if err := d.reindexPartition(st); err != nil {
-			return err
+		r := d.newReindexer(st)
+		if r.hasChangedSegments() {
+			// The WAL explains a compaction, deletion or truncation after the checkpoint. Anything else is damage.
+			if o, isKnown := outcomes()[st.Dir]; isKnown && o.Files.ID == st.ID {
+				r.st = &o.Files
+				r.replaced = o.Replaced
+			}
+		}
+		if err := r.run(); err != nil {
+			return fmt.Errorf("reindex %s: %w", st.Dir, err)
 		}
 	}
 	if topic != "" && !found {
@@ -56,9 +67,29 @@ func Reindex(d *Draft, topic string, number int32) error {
 	return nil
 }
 
+// predictReplay returns what the next startup expects of the files of each partition that it can serve.
+func (d *Draft) predictReplay() map[string]recovery.Outcome {
+	outcomes := map[string]recovery.Outcome{}
+	_, err := recovery.Check(recovery.CheckOptions{
+		FS: d.FS, Dir: d.Dir, DirID: d.DirID,
+		Partition: func(o recovery.Outcome) {
+			if o.Status != recovery.Offline {
+				outcomes[o.Files.Dir] = o
+			}
+		},
+	})
+	if err != nil {
+		return nil // the checkpoint alone then decides
+	}
+	return outcomes
+}
+
+func (d *Draft) newReindexer(st *logstate.State) *reindexer {
+	return &reindexer{d: d, st: st, dir: d.Path(datadir.TopicsDir, st.Dir)}
+}
+
 func (d *Draft) reindexPartition(st *logstate.State) error {
-	r := &reindexer{d: d, st: st, dir: d.Path(datadir.TopicsDir, st.Dir)}
-	if err := r.run(); err != nil {
+	if err := d.newReindexer(st).run(); err != nil {
 		return fmt.Errorf("reindex %s: %w", st.Dir, err)
 	}
 	return nil
@@ -66,11 +97,23 @@ func (d *Draft) reindexPartition(st *logstate.State) error {
 
 // reindexer rebuilds the derived files of one partition.
 type reindexer struct {
-	d       *Draft
-	st      *logstate.State
-	dir     string
-	damaged bool
-	txns    *segment.TxnCheck
+	d        *Draft
+	st       *logstate.State
+	dir      string
+	damaged  bool
+	txns     *segment.TxnCheck
+	replaced []int64 // see recovery.Outcome
+}
+
+// hasChangedSegments reports whether the files differ from the checkpoint by more than appended batches.
+func (r *reindexer) hasChangedSegments() bool {
+	return slices.ContainsFunc(r.st.Segments, func(s logstate.SegmentState) bool {
+		info, err := r.d.FS.Stat(filepath.Join(r.dir, segment.Log.Name(s.Base)))
+		if err != nil {
+			return s.Size > 0
+		}
+		return info.Size() < s.Size || (info.Size() > s.Size && s.Base != r.st.ActiveSegment().Base)
+	})
 }
 
 func (r *reindexer) run() error {
@@ -111,7 +154,8 @@ func (r *reindexer) run() error {
 
 // rebuildIndexes rebuilds the indexes of a segment and feeds its batches to r.txns.
 func (r *reindexer) rebuildIndexes(s logstate.SegmentState) error {
-	if s.Size == 0 {
+	// The startup checks a replaced segment, and rebuilds its indexes and checksums.
+	if s.Size == 0 || slices.Contains(r.replaced, s.Base) {
 		return nil
 	}
 	name := segment.Log.Name(s.Base)
@@ -156,7 +200,7 @@ func (r *reindexer) rebuildIndexes(s logstate.SegmentState) error {
 // rebuildTxnIndexes rebuilds the .txnindex files if all batches are intact. It ignores entries for markers after the
 // checkpoint, which recovery restores from the WAL.
 func (r *reindexer) rebuildTxnIndexes() error {
-	if r.damaged {
+	if r.damaged || len(r.replaced) > 0 {
 		return nil
 	}
 	all := r.txns.Aborted(r.st.End)
@@ -235,7 +279,7 @@ func (r *reindexer) rebuildSums() error {
 		}
 	}
 	for _, s := range r.st.Segments {
-		if s.Size > 0 {
+		if s.Size > 0 && !slices.Contains(r.replaced, s.Base) {
 			if err := errors.Join(fresh.AddFile(segment.Log, s.Base, 0, s.Size), fresh.Flush()); err != nil {
 				return err
 			}
@@ -264,6 +308,7 @@ func (r *reindexer) sumsRebuildReason(have *segment.SumIndex) (reason string, er
 		}
 		for _, s := range r.st.Segments {
 			switch {
+			case slices.Contains(r.replaced, base):
 			case s.Base == base && k == segment.Log:
 				return s.Size
 			case s.Base == base:
@@ -273,6 +318,9 @@ func (r *reindexer) sumsRebuildReason(have *segment.SumIndex) (reason string, er
 		return -1
 	}
 	for _, s := range r.st.Segments {
+		if slices.Contains(r.replaced, s.Base) {
+			continue
+		}
 		if gaps, err := have.Uncovered(segment.Log, s.Base, s.Size); err != nil || len(gaps) > 0 {
 			return fmt.Sprintf("segment %d was not covered", s.Base), err
 		}

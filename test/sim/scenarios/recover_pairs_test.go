@@ -65,6 +65,40 @@ func TestReindexSkipsPartitionThatAwaitsRefill(t *testing.T) {
 	}, archiveSetting)
 }
 
+// The cleaner has replaced or deleted segments that the last checkpoint lists.
+func TestReindexAfterCleaning(t *testing.T) {
+	t.Parallel()
+	for _, setting := range []string{"cleanup.policy=compact", "retention.bytes=100"} {
+		t.Run(setting, func(t *testing.T) {
+			runOffline(t, 1, func(in *incident) {
+				m := in.node(1)
+				in.MustRun("topic create table --set segment.ms=1000")
+				for i := range 5 {
+					in.MustRun(fmt.Sprint("produce table --key a value", i))
+					time.Sleep(2 * time.Second)
+				}
+				in.Stop()
+				in.Start()
+				in.AwaitHealthy()
+				in.MustRun("config set topic table --yes " + setting)
+				for strings.Contains(in.MustRun("consume table --until-end"), "value1") {
+					time.Sleep(time.Second)
+				}
+				in.crash()
+				in.w.Must(m.Disk().Flip(m.DataDir()+"/topics/table-0/chronik.sums", 40, 1))
+				_, apply := in.plan(in.recoverLine())
+				in.w.Must(in.typeIn(apply).Err())
+				in.w.Must(checkContains(in.typeIn("doctor "+m.DataDir()).Stdout, "next: chronik serve"))
+				in.Start()
+				in.AwaitHealthy()
+				in.w.Must(checkContains(in.MustRun("consume table --until-end"), "value4"))
+				in.Stop()
+				in.w.Must(checkContains(in.typeIn("doctor --deep "+m.DataDir()).Stdout, "Nothing is wrong"))
+			}, "log.retention.check.interval.ms=1000")
+		})
+	}
+}
+
 func TestProducerSnapshotShowsUsedOffsets(t *testing.T) {
 	runOffline(t, 1, func(in *incident) {
 		in.recycleWALs()
