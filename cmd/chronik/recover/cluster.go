@@ -217,6 +217,9 @@ func (o *recoverOptions) command(choice clusterplan.Choice) advice.Step {
 
 // addCommands adds the commands that continue from a plan to its next steps. That which applies it is the last.
 func (o *recoverOptions) addCommands(p *clusterplan.Plan, choice clusterplan.Choice, isOffline bool) {
+	for i, text := range p.Next {
+		p.Next[i] = o.running.client.Scope().Complete(text)
+	}
 	for _, option := range p.Options {
 		p.Next = append(p.Next, o.command(option.Choice).Because("%s", option.Reason).String())
 	}
@@ -288,8 +291,9 @@ func (o *recoverOptions) stepsAfter(order clusterplan.Order, p *clusterplan.Prog
 	case len(dirs) > 0:
 		return findNextSteps(o.app.Host.FS, dirs)
 	case p.IsDeletionOnHold:
-		return []advice.Step{advice.Command("cluster resume-deletion").Because("deletions are on hold; review the " +
-			"settings, users and ACLs (docs/guide/recovery.md), and then run")}
+		resume := o.running.client.Scope().Command("cluster resume-deletion")
+		return []advice.Step{resume.Because("deletions are on hold; review the settings, users and ACLs " +
+			"(docs/guide/recovery.md), and then run")}
 	}
 	return nil
 }

@@ -131,6 +131,9 @@ func (p *planner) warnOfNewerArchive(ctx context.Context) {
 		p.Diagnosis = "The archive is newer than these nodes, and may have records that they lack. Their disks have " +
 			"gone back in time, or another copy of the cluster writes to the archive."
 		p.Next = []string{"to get those records, keep producers away, and restore the archive: docs/guide/backup.md"}
+		if len(p.serving()) > 0 {
+			p.Next = append(p.Next, "to count them, or to continue the backup without them: chronik archive take-over")
+		}
 	}
 }
 

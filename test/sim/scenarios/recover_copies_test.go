@@ -200,7 +200,7 @@ func TestRecoverNamesNewerArchive(t *testing.T) {
 		in.Stop()
 		in.node(1).SetDisk(old)
 		in.restart()
-		in.w.Must(checkContains(in.typeIn(in.recoverLine()).Stdout, "The archive is newer"))
+		in.w.Must(checkContains(in.typeIn(in.recoverLine()).Stdout, "The archive is newer", "take-over --bootstrap"))
 	})
 }
 

@@ -107,9 +107,9 @@ func (o *ClientOptions) listFileWarnings() []string {
 		cmp.Or(o.target.Bootstrap, session.DefaultBootstrap))}
 }
 
-// scope returns the flags that another command needs to reach the same cluster as the same user. It omits a
+// Scope returns the flags that another command needs to reach the same cluster as the same user. It omits a
 // --bootstrap that names the cluster that commands use without any flag.
-func (o *ClientOptions) scope() advice.Scope {
+func (o *ClientOptions) Scope() advice.Scope {
 	scope := advice.Scope{Context: o.context, CommandConfig: o.flags.CommandConfig}
 	usual, err := contexts.Resolve("", contexts.Settings{})
 	if err != nil || o.context != "" ||
@@ -171,7 +171,7 @@ func (o *ClientOptions) Connect(ctx context.Context, opts ...kgo.Opt) (*session.
 		return nil, err
 	}
 	output.NameCluster(ctx, o.target.Label())
-	ctx = output.SetScope(ctx, o.scope())
+	ctx = output.SetScope(ctx, o.Scope())
 	return session.Open(ctx, session.Config{
 		Address: address, Dialer: o.dialer, Timeout: o.Timeout, ContextName: o.target.Context,
 		SoftwareVersion: SoftwareVersion(),
