@@ -44,9 +44,10 @@ type disaster struct {
 	storeFault string
 	absent     []*world.Machine // see restartAbsent
 
-	lost     []*world.Machine // the nodes that the operator has declared lost
-	peers    string           // the list with which `recover` has said to start empty nodes, or ""
-	hasNewID bool             // no disk had the ID of the cluster
+	lost            []*world.Machine // the nodes that the operator has declared lost
+	peers           string           // the list with which `recover` has said to start empty nodes, or ""
+	hasNewID        bool             // no disk had the ID of the cluster
+	isBehindArchive bool             // according to the last plan
 	// hasChosenHistory means that the operator has discarded the records of one of two histories.
 	hasChosenHistory bool
 	stated           []planLoss
@@ -273,6 +274,7 @@ func (d *disaster) bringBack(interruptions int) {
 			d.apply(plan.Next[len(plan.Next)-1], interruptions > 0)
 			interruptions--
 		case !plan.IsBlocked && !isWaiting:
+			d.isBehindArchive = plan.IsBehindArchive
 			return
 		}
 	}

@@ -268,7 +268,9 @@ func (d *disaster) acceptLosses() {
 			d.failf("%s is lost, and no plan has said so:\n%s", lateSetting, r.Output())
 		}
 	}
-	d.site.mayTakeOverArchive = d.isMetadataLossStated() || d.isRollbackHidden()
+	// The voters that have kept their Raft state may have lagged, and the manual says that they cannot notice that.
+	mayLackHead := isMajority(d.lastVoters, func(m *world.Machine) bool { return d.hasLost(m, "raft+") })
+	d.site.mayTakeOverArchive = d.isMetadataLossStated() || d.isRollbackHidden() || (mayLackHead && d.isBehindArchive)
 	d.locked(func() {
 		for _, t := range slices.Concat(sorted(d.topics), d.outputs) {
 			d.judgeLosses(t)
