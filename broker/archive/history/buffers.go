@@ -26,26 +26,31 @@ func (d download) memory() int64 {
 	return d.size + entryOverhead
 }
 
-// allocate returns the memory for the download of an entry.
-func (c *cache) allocate(e *entry, size int) []byte {
-	if e.size < archive.HistoryBlock || size < minBufferUse || size > BufferSize || e.key.offset == tableOffset {
-		return make([]byte, size)
-	}
-	e.buffer = c.takeSpare()
-	if e.buffer == nil {
-		e.buffer = make([]byte, BufferSize)
-	}
-	return e.buffer[:size]
-}
+func (e *entry) usesBuffer() bool { return e.size >= archive.HistoryBlock && e.key.offset != tableOffset }
 
-func (c *cache) takeSpare() (buffer []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if n := len(c.spare); n > 0 {
-		buffer = c.spare[n-1]
+// assignSpareLocked gives a download its buffer as it begins. Many downloads begin before the first response arrives,
+// so the list of spares could not hold all that they evict.
+func (c *cache) assignSpareLocked(e *entry) {
+	if n := len(c.spare); n > 0 && e.usesBuffer() {
+		e.buffer = c.spare[n-1]
 		c.spare = slices.Delete(c.spare, n-1, n)
 	}
-	return buffer
+}
+
+// allocate returns the memory for the download of an entry.
+func (e *entry) allocate(size int) []byte {
+	if !e.usesBuffer() || size < minBufferUse {
+		return make([]byte, size)
+	}
+	if size > BufferSize {
+		e.buffer = nil
+		return make([]byte, size)
+	}
+	if e.buffer == nil || e.isAllocated {
+		e.buffer = make([]byte, BufferSize)
+	}
+	e.isAllocated = true
+	return e.buffer[:size]
 }
 
 // recycleLocked keeps the buffer of a removed entry, unless a caller of get may still be reading it.

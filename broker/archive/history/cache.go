@@ -70,6 +70,8 @@ type entry struct {
 	element *list.Element // in cache.order; nil while the entry is queued
 	buffer  []byte        // holds the block, if it can be reused
 	readers atomic.Int32
+	// isAllocated means that the store has got the buffer. It may still use that when it asks for more memory.
+	isAllocated bool
 
 	began, ended, used time.Time
 	// isWanted means that a consumer has yet to get all of the content, or the error.
@@ -194,6 +196,7 @@ func (c *cache) startQueuedLocked() {
 		e.element = c.order.PushBack(e)
 		c.bytes += e.size
 		c.running++
+		c.assignSpareLocked(e)
 		c.workers.Go(func() { c.load(e) })
 	}
 }
@@ -225,7 +228,7 @@ func (c *cache) removeLocked(e *entry) {
 func (c *cache) load(e *entry) {
 	ctx, cancel := context.WithTimeout(c.ctx, downloadTimeout)
 	defer cancel()
-	result, err := e.run(store.WithAllocator(ctx, func(size int) []byte { return c.allocate(e, size) }))
+	result, err := e.run(store.WithAllocator(ctx, e.allocate))
 	result.entry = e
 	c.mu.Lock()
 	e.content = result

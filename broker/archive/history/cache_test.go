@@ -97,3 +97,29 @@ func TestStoppedConsumerLetsOthersReadAhead(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstsOfDownloadsReuseMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cache{ctx: t.Context(), entries: map[cacheKey]*entry{}}
+		buffers := map[*byte]bool{}
+		for burst := range byte(8) {
+			for i := range byte(maxReadAhead) {
+				d := numberedBlock(burst*maxReadAhead + i)
+				run := d.run
+				d.run = func(ctx context.Context) (content, error) {
+					time.Sleep(time.Second)
+					return run(ctx)
+				}
+				c.prefetch(d)
+			}
+			time.Sleep(3 * time.Second)
+			synctest.Wait()
+			for _, e := range c.entries {
+				buffers[&e.buffer[0]] = true
+			}
+		}
+		if limit := cacheBytes / archive.HistoryBlock; len(buffers) > limit {
+			t.Errorf("%d buffers were allocated, want at most %d", len(buffers), limit)
+		}
+	})
+}
