@@ -145,7 +145,7 @@ func (b *historyBenchmark) fillTopics() (err error) {
 	if err = b.createTopic("live", "", 1, 1, 2); err != nil {
 		return err
 	}
-	for began := time.Now(); b.localBytes(1) > 2*localMiB<<20; {
+	for began := time.Now(); b.localBytes(1) > 2*localMiB<<20 || !b.isUploaded(); {
 		if time.Since(began) > historyTimeout || !tick.Sleep(b.Context(), time.Second) {
 			return errors.New("the local segments do not go")
 		}
@@ -158,6 +158,14 @@ func (b *historyBenchmark) fillTopics() (err error) {
 	_, err = kadm.NewClient(b.client).ElectLeaders(b.Context(), kadm.ElectPreferredReplica, nil)
 	time.Sleep(2 * time.Second)
 	return err
+}
+
+// isUploaded reports whether all closed segments are history, so that no upload runs beside the reads.
+func (b *historyBenchmark) isUploaded() bool {
+	files, _ := filepath.Glob(filepath.Join(b.cluster.Nodes[0].Dir, "topics", "tiered-0", "*.log"))
+	listed, _ := kadm.NewClient(b.client).ListLatestRemoteOffsets(b.Context(), "tiered") // the caller asks again
+	next := fmt.Sprintf("%020d.log", listed["tiered"][0].Offset+1)
+	return len(files) > 0 && filepath.Base(files[len(files)-1]) == next
 }
 
 func (b *historyBenchmark) localBytes(id int) float64 {
