@@ -26,7 +26,9 @@ func (d download) memory() int64 {
 	return d.size + entryOverhead
 }
 
-func (e *entry) usesBuffer() bool { return e.size >= archive.HistoryBlock && e.key.offset != tableOffset }
+func (e *entry) usesBuffer() bool {
+	return e.size >= archive.HistoryBlock && e.key.offset != tableOffset
+}
 
 // assignSpareLocked gives a download its buffer as it begins. Many downloads begin before the first response arrives,
 // so the list of spares could not hold all that they evict.
