@@ -341,7 +341,7 @@ var brokerSchema = []*Key{
 		"Bytes written to the WAL after which a checkpoint starts.",
 		atLeast(64*kib)),
 	key("chronik.checkpoint.interval.ms", Long, "60000",
-		"Time after which a checkpoint starts, if anything was written since the last one.",
+		"Time after which a checkpoint starts, if this node or another one has written anything since the last one.",
 		atLeast(10)),
 	key("chronik.demotion.enable", Boolean, "true",
 		"Whether a node that is much slower than the others gives up its leaderships, and leaves the ISRs that can do without it.",

@@ -97,6 +97,7 @@ func (s *Storage) RunCheckpoints() {
 	if slices.ContainsFunc(s.report.Findings, isCorrupt) && s.report.IsRecoverable() {
 		lastLSN = 0
 	}
+	lastPeerLSNs := s.env.PeerPositions.SumLSNs()
 	var spaceChecked time.Time
 	var retryAt time.Time // zero unless the last checkpoint failed for lack of disk space or file descriptors
 	for {
@@ -117,7 +118,9 @@ func (s *Storage) RunCheckpoints() {
 			// Deleted files are removed only after a checkpoint, so do not make them wait for the whole interval.
 			interval = min(interval, lowSpaceInterval)
 		}
-		hasWork := s.wal.Synced() != lastLSN || s.checkpointer.KeepsFilesForArchive()
+		// An idle node may be the only witness of another node's writes, and only a checkpoint outlasts a crash.
+		peerLSNs := s.env.PeerPositions.SumLSNs()
+		hasWork := s.wal.Synced() != lastLSN || peerLSNs != lastPeerLSNs || s.checkpointer.KeepsFilesForArchive()
 		expired := time.Since(lastTime) >= interval && hasWork
 		due := growth >= cfg.CheckpointBytes() || expired || s.wal.Full() || s.env.BulkWriter.NeedsCheckpoint() ||
 			!retryAt.IsZero()
@@ -143,6 +146,7 @@ func (s *Storage) RunCheckpoints() {
 			return
 		}
 		lastLSN, lastTime, retryAt = synced, time.Now(), time.Time{}
+		lastPeerLSNs = peerLSNs
 	}
 }
 

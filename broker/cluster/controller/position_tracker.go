@@ -49,6 +49,16 @@ func (t *PositionTracker) All() map[[16]byte]DurablePosition {
 	return maps.Clone(t.highest)
 }
 
+// SumLSNs returns the sum of the recorded LSNs.
+func (t *PositionTracker) SumLSNs() (sum uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.highest {
+		sum += p.LSN
+	}
+	return sum
+}
+
 // Reset replaces the recorded position of a directory. A node requests this after it has handled a rollback. Otherwise
 // it would count as rolled back at every startup, until it reached its former position.
 func (t *PositionTracker) Reset(directory [16]byte, p DurablePosition) {

@@ -58,6 +58,8 @@ type PeerPositions interface {
 	Encode() []byte
 	// Decode merges the result of an earlier Encode.
 	Decode([]byte) error
+	// SumLSNs returns a number that changes when another node reports that its WAL has grown.
+	SumLSNs() uint64
 }
 
 // Synced returns the highest LSN that the checkpoint proves to be durable.

@@ -76,6 +76,7 @@ type opaquePeerPositions []byte
 
 func (o *opaquePeerPositions) Encode() []byte        { return *o }
 func (o *opaquePeerPositions) Decode(b []byte) error { *o = b; return nil }
+func (o *opaquePeerPositions) SumLSNs() uint64       { return 0 }
 
 // Result is the storage of a node after recovery.
 type Result struct {
