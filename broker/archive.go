@@ -201,6 +201,12 @@ func (b *Broker) takeOverArchive(
 		URL: b.env.Static.ArchiveURL(), Needed: r.GetNeeded(), Stopped: r.GetStopped(), Manifest: r.GetManifest(),
 		ClusterID: r.GetClusterId(), AgeMS: r.GetAgeMs(),
 	}
+	for _, newer := range r.GetNewer() {
+		loss := tiering.DescribeRange(b.Image(), newer.Key.ID(), archive.Range{First: newer.First, End: newer.End})
+		loss.Topic = newer.Topic
+		result.Newer.Ranges = append(result.Newer.Ranges, loss)
+		result.LastPoint = r.LastPoint
+	}
 	for _, lost := range r.GetLostHistory() {
 		loss := tiering.DescribeRange(b.Image(), lost.Key.ID(), archive.Range{First: lost.Start, End: lost.End})
 		loss.IsUnclaimed = lost.Excluded

@@ -17,6 +17,9 @@ type TakeOverResult struct {
 	AgeMS     int64  `json:"age_ms"`               // of that manifest, by the store's clock
 	// LostHistory is the history that the store lacks, or that continues another copy of this cluster.
 	LostHistory HistoryLosses `json:"lost_history,omitzero"`
+	// Newer was archived after the last manifest that the cluster knows. LastPoint is the last point that has it.
+	Newer     HistoryLosses `json:"newer,omitzero"`
+	LastPoint uint64        `json:"last_point,omitempty"`
 }
 
 // CheckArchive makes the cluster read its whole archive in the background, and upload damaged partitions again. It has

@@ -223,6 +223,13 @@ func (w *writer) takeOver(ctx context.Context, stop *StopError, r *archiverpb.Ta
 		return nil, err
 	}
 	result.LostHistory = histories.listLosses()
+	// A recovery has compared the logs with the archive, and has stated its own loss.
+	if r.AcceptLoss != KeepLostHistory {
+		result.LastPoint = a.Summary().Newest.Number
+		if result.Newer, err = findNewer(ctx, a, image); err != nil {
+			return nil, err
+		}
+	}
 	switch lost := histories.countLost(); {
 	case !r.Apply:
 		return result, nil
@@ -242,6 +249,11 @@ func (w *writer) takeOver(ctx context.Context, stop *StopError, r *archiverpb.Ta
 		return nil, err
 	}
 	w.reportRetired(retired)
+	w.reportNewer(slices.DeleteFunc(slices.Clone(result.Newer), func(r *archiverpb.NewerRange) bool {
+		return slices.ContainsFunc(retired, func(x archive.Retired) bool {
+			return x.ID == r.Key.ID() && x.First <= r.First
+		})
+	}), result.LastPoint)
 	w.health.record(writing, nil)
 	w.Logger.Warn("an operator has made this cluster take the archive over", "manifest", head,
 		"previous cluster", result.ClusterId)

@@ -11,7 +11,6 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/tick"
 )
@@ -78,7 +77,7 @@ func (w *writer) reportRetired(retired []archive.Retired) {
 		name := logstate.DirName(t.Name, r.ID.Partition)
 		next := condition.ArchiveStatusStep
 		if !t.Internal && t.Hidden == nil {
-			next = advice.Command("topic restore", t.Name).Flag("--as", t.Name+".restored").Flag("--at", r.LastPoint)
+			next = restoreBeside(t.Name, r.LastPoint)
 		}
 		w.Incident(partition.Incident{
 			Class: "archive-retired", Partition: name, Next: next.Line(),

@@ -35,7 +35,11 @@ func (w *writer) adoptUncommitted(ctx context.Context, id string, c *archive.Cat
 	if !proto.Equal(m.Parent, c.Head()) || slices.ContainsFunc(m.Changes, isUnknown) {
 		return nil
 	}
+	before := c.Positions()
 	if err := c.Apply(m); err != nil {
+		return err
+	}
+	if err := w.reportUnknownTopics(ctx, c, before); err != nil {
 		return err
 	}
 	err = w.Commit(ctx, &metapb.SetArchiveHead{Writer: id, Head: m.Reference.Name, Sha256: m.Reference.Sha256})

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +12,8 @@ import (
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/humanize"
 )
 
 func newTakeOverCommand(a *output.App) *cobra.Command {
@@ -33,8 +36,8 @@ the window, except those from a damaged manifest on. Any other cluster that writ
 stops doing so.
 
 Tiered and undeleted records exist only in the archive. If the store lacks any, the command lists them
-and needs --accept-loss. To move such an archive, copy all of its objects instead. The same applies to
-the records that a cluster lacks after a rollback. To keep those, restore the archive instead.
+and needs --accept-loss. To move such an archive, copy all of its objects instead. After a rollback,
+the command also lists the later records of all topics. To keep those, restore the archive instead.
 
 Without --apply, the command only describes the archive. It needs ALTER on the cluster.`,
 		Example: `  chronik archive take-over
@@ -59,6 +62,9 @@ Without --apply, the command only describes the archive. It needs ALTER on the c
 			}
 			change := describeTakeOver(r, o.apply)
 			err = remote.ReportChanges(a, s, "archive-take-over", "take over", "archive", []session.Change{change})
+			if err == nil {
+				writeNewer(a.Err, r, s.Advice)
+			}
 			if err == nil && r.Needed && !o.apply {
 				fmt.Fprintf(a.Err, "Archiving has stopped because %s.\nNothing was changed; add --apply.\n", r.Stopped)
 				writeLosses(a.Err, r.LostHistory, accept)
@@ -89,6 +95,9 @@ func describeTakeOver(r operation.TakeOverResult, applied bool) session.Change {
 	if n := r.LostHistory.Offsets(); n > 0 {
 		c.Detail += fmt.Sprintf("; %d offsets of history are lost", n)
 	}
+	if n := r.Newer.Offsets(); n > 0 {
+		c.Detail += fmt.Sprintf("; this cluster may lack %s", humanize.Count(n, "archived offset"))
+	}
 	switch {
 	case !r.Needed:
 		c.Result, c.Detail = "unchanged", "this cluster already writes it"
@@ -96,4 +105,22 @@ func describeTakeOver(r operation.TakeOverResult, applied bool) session.Change {
 		c.Result = "taken over"
 	}
 	return c
+}
+
+// writeNewer lists the records that a cluster may lack after a rollback.
+func writeNewer(w io.Writer, r operation.TakeOverResult, scope advice.Scope) {
+	all := r.Newer.Ranges
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "These were archived after the last manifest that this cluster knows:")
+	for _, l := range all[:min(len(all), maxListedLosses)] {
+		fmt.Fprintf(w, "  %s\n", advice.Escape(l.String()))
+	}
+	if len(all) > maxListedLosses {
+		fmt.Fprintf(w, "  and %d more ranges\n", len(all)-maxListedLosses)
+	}
+	restore := scope.Command("topic restore", all[0].Topic).Flag("--as", all[0].Topic+".restored")
+	fmt.Fprintf(w, "After a rollback, new records get their offsets. Point %d keeps them until it leaves the window:\n"+
+		"  %s\n", r.LastPoint, restore.Flag("--at", r.LastPoint).Line())
 }

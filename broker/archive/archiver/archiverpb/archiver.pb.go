@@ -919,6 +919,8 @@ type TakenOver struct {
 	ClusterId     string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	AgeMs         int64                  `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                  // of that manifest, by the store's clock
 	LostHistory   []*archivepb.Position  `protobuf:"bytes,6,rep,name=lost_history,json=lostHistory,proto3" json:"lost_history,omitempty"` // key, start and end of the history that the store lacks
+	Newer         []*NewerRange          `protobuf:"bytes,7,rep,name=newer,proto3" json:"newer,omitempty"`
+	LastPoint     uint64                 `protobuf:"varint,8,opt,name=last_point,json=lastPoint,proto3" json:"last_point,omitempty"` // the newest point, from which a restore brings `newer` back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -995,6 +997,89 @@ func (x *TakenOver) GetLostHistory() []*archivepb.Position {
 	return nil
 }
 
+func (x *TakenOver) GetNewer() []*NewerRange {
+	if x != nil {
+		return x.Newer
+	}
+	return nil
+}
+
+func (x *TakenOver) GetLastPoint() uint64 {
+	if x != nil {
+		return x.LastPoint
+	}
+	return 0
+}
+
+// NewerRange has the offsets that were archived after the last manifest that the cluster knows.
+type NewerRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *archivepb.Key         `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Topic         string                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"` // as the archive names it
+	First         int64                  `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	End           int64                  `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewerRange) Reset() {
+	*x = NewerRange{}
+	mi := &file_archiver_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewerRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewerRange) ProtoMessage() {}
+
+func (x *NewerRange) ProtoReflect() protoreflect.Message {
+	mi := &file_archiver_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewerRange.ProtoReflect.Descriptor instead.
+func (*NewerRange) Descriptor() ([]byte, []int) {
+	return file_archiver_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *NewerRange) GetKey() *archivepb.Key {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *NewerRange) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *NewerRange) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *NewerRange) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
 var File_archiver_proto protoreflect.FileDescriptor
 
 const file_archiver_proto_rawDesc = "" +
@@ -1061,7 +1146,7 @@ const file_archiver_proto_rawDesc = "" +
 	"\bTakeOver\x12\x14\n" +
 	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x1f\n" +
 	"\vaccept_loss\x18\x02 \x01(\x03R\n" +
-	"acceptLoss\"\xd0\x01\n" +
+	"acceptLoss\"\xa6\x02\n" +
 	"\tTakenOver\x12\x16\n" +
 	"\x06needed\x18\x01 \x01(\bR\x06needed\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\tR\astopped\x12\x1a\n" +
@@ -1069,7 +1154,16 @@ const file_archiver_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12\x15\n" +
 	"\x06age_ms\x18\x05 \x01(\x03R\x05ageMs\x12?\n" +
-	"\flost_history\x18\x06 \x03(\v2\x1c.chronik.archive.v1.PositionR\vlostHistoryB8Z6chronik.dev/chronik/broker/archive/archiver/archiverpbb\x06proto3"
+	"\flost_history\x18\x06 \x03(\v2\x1c.chronik.archive.v1.PositionR\vlostHistory\x125\n" +
+	"\x05newer\x18\a \x03(\v2\x1f.chronik.archiver.v1.NewerRangeR\x05newer\x12\x1d\n" +
+	"\n" +
+	"last_point\x18\b \x01(\x04R\tlastPoint\"u\n" +
+	"\n" +
+	"NewerRange\x12)\n" +
+	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\x03R\x05first\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03endB8Z6chronik.dev/chronik/broker/archive/archiver/archiverpbb\x06proto3"
 
 var (
 	file_archiver_proto_rawDescOnce sync.Once
@@ -1083,7 +1177,7 @@ func file_archiver_proto_rawDescGZIP() []byte {
 	return file_archiver_proto_rawDescData
 }
 
-var file_archiver_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_archiver_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_archiver_proto_goTypes = []any{
 	(*Request)(nil),                 // 0: chronik.archiver.v1.Request
 	(*Response)(nil),                // 1: chronik.archiver.v1.Response
@@ -1099,11 +1193,12 @@ var file_archiver_proto_goTypes = []any{
 	(*Check)(nil),                   // 11: chronik.archiver.v1.Check
 	(*TakeOver)(nil),                // 12: chronik.archiver.v1.TakeOver
 	(*TakenOver)(nil),               // 13: chronik.archiver.v1.TakenOver
-	(*archivepb.Position)(nil),      // 14: chronik.archive.v1.Position
-	(*archivepb.Key)(nil),           // 15: chronik.archive.v1.Key
-	(*archivepb.Pack)(nil),          // 16: chronik.archive.v1.Pack
-	(*archivepb.Upload)(nil),        // 17: chronik.archive.v1.Upload
-	(*archivepb.HistoryUpload)(nil), // 18: chronik.archive.v1.HistoryUpload
+	(*NewerRange)(nil),              // 14: chronik.archiver.v1.NewerRange
+	(*archivepb.Position)(nil),      // 15: chronik.archive.v1.Position
+	(*archivepb.Key)(nil),           // 16: chronik.archive.v1.Key
+	(*archivepb.Pack)(nil),          // 17: chronik.archive.v1.Pack
+	(*archivepb.Upload)(nil),        // 18: chronik.archive.v1.Upload
+	(*archivepb.HistoryUpload)(nil), // 19: chronik.archive.v1.HistoryUpload
 }
 var file_archiver_proto_depIdxs = []int32{
 	2,  // 0: chronik.archiver.v1.Request.close_gate:type_name -> chronik.archiver.v1.CloseGate
@@ -1117,19 +1212,21 @@ var file_archiver_proto_depIdxs = []int32{
 	8,  // 8: chronik.archiver.v1.Response.uploaded:type_name -> chronik.archiver.v1.Uploaded
 	13, // 9: chronik.archiver.v1.Response.taken_over:type_name -> chronik.archiver.v1.TakenOver
 	4,  // 10: chronik.archiver.v1.OpenGate.status:type_name -> chronik.archiver.v1.WriterStatus
-	14, // 11: chronik.archiver.v1.Report.moved:type_name -> chronik.archive.v1.Position
-	15, // 12: chronik.archiver.v1.Report.removed:type_name -> chronik.archive.v1.Key
+	15, // 11: chronik.archiver.v1.Report.moved:type_name -> chronik.archive.v1.Position
+	16, // 12: chronik.archiver.v1.Report.removed:type_name -> chronik.archive.v1.Key
 	7,  // 13: chronik.archiver.v1.Upload.rejections:type_name -> chronik.archiver.v1.Rejection
-	15, // 14: chronik.archiver.v1.Rejection.key:type_name -> chronik.archive.v1.Key
-	16, // 15: chronik.archiver.v1.Uploaded.pack:type_name -> chronik.archive.v1.Pack
-	17, // 16: chronik.archiver.v1.Uploaded.uploads:type_name -> chronik.archive.v1.Upload
-	18, // 17: chronik.archiver.v1.Uploaded.history:type_name -> chronik.archive.v1.HistoryUpload
-	14, // 18: chronik.archiver.v1.TakenOver.lost_history:type_name -> chronik.archive.v1.Position
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	16, // 14: chronik.archiver.v1.Rejection.key:type_name -> chronik.archive.v1.Key
+	17, // 15: chronik.archiver.v1.Uploaded.pack:type_name -> chronik.archive.v1.Pack
+	18, // 16: chronik.archiver.v1.Uploaded.uploads:type_name -> chronik.archive.v1.Upload
+	19, // 17: chronik.archiver.v1.Uploaded.history:type_name -> chronik.archive.v1.HistoryUpload
+	15, // 18: chronik.archiver.v1.TakenOver.lost_history:type_name -> chronik.archive.v1.Position
+	14, // 19: chronik.archiver.v1.TakenOver.newer:type_name -> chronik.archiver.v1.NewerRange
+	16, // 20: chronik.archiver.v1.NewerRange.key:type_name -> chronik.archive.v1.Key
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_archiver_proto_init() }
@@ -1152,7 +1249,7 @@ func file_archiver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_archiver_proto_rawDesc), len(file_archiver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
