@@ -92,6 +92,9 @@ func (o *recordsOptions) run(a *output.App, s *session.Session, topic string) er
 		}
 		return cmp.Or(plan.CheckComplete(s.Advice), o.explainEmptyPlan(topic))
 	}
+	if o.since != "" && !o.apply {
+		plan.Notes = append(plan.Notes, "if the timestamps are not in order, earlier offsets may match --since too")
+	}
 	report := recordsReport{Plan: plan}
 	report.Next, err = plan.CheckRetention(s.Advice, time.Now())
 	switch {
