@@ -123,8 +123,9 @@ func CheckRemoval(scope advice.Scope, meta *kadm.Metadata, node int32, force boo
 			scope.Command("cluster status").Quoted())
 	case len(irreplaceable) > 0:
 		return exit.Refusedf("it may have the only copy of acknowledged records of %s; start it and run %s, or, "+
-			"if it is permanently lost, elect another replica with %s or delete the topic",
-			kafkatext.FirstFew(irreplaceable, 3), drain, scope.Command("partition elect").Switch("--unclean").Quoted())
+			"if it is permanently lost, run %s (on Apache Kafka, %s)",
+			kafkatext.FirstFew(irreplaceable, 3), drain, scope.Command("recover").Flag("--lost", node).Quoted(),
+			scope.Command("partition elect").Switch("--unclean").Quoted())
 	case len(assigned) > 0 && !force:
 		return exit.Refusedf("it has replicas of %s; reassign them with %s, or pass --force "+
 			"to leave these partitions under-replicated", kafkatext.FirstFew(assigned, 3), drain)

@@ -39,7 +39,7 @@ func (p *planner) planWithController(ctx context.Context) error {
 		if len(p.subjects) == 1 && len(p.subjects[0].Peers) == 1 {
 			p.Diagnosis = "The node serves, but some of its partitions wait for an operator."
 		}
-	} else {
+	} else if len(p.Next) == 0 {
 		p.Next = append(p.Next, "chronik cluster status")
 	}
 	for _, row := range p.survey.absent {
@@ -173,6 +173,9 @@ func (p *planner) planElections() {
 		p.Diagnosis = awaitsNodes
 		p.note("No running node has a replica of %s, such as %s. Start the lost nodes with empty data directories, "+
 			"and run this command again.", humanize.Count(n, "partition"), stalls.homeless[0])
+		if len(p.choice.Lost) > 0 && len(p.elections) == 0 {
+			p.Next = append(p.Next, replaceStep(p.choice.Lost, peerAddresses(p.serving())).String())
+		}
 	}
 	p.tally.addNames(p.elections...)
 	for _, n := range p.serving() {

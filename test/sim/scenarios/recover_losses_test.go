@@ -111,3 +111,14 @@ func TestRecoverStatesLossBehindRestoredNode(t *testing.T) {
 		in.w.Must(checkContains(in.MustRun("produce orders --partition 0 next"), "at offsets 9-9"))
 	})
 }
+
+func TestLostOnlyReplicaLeadsToEmptyNode(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.MustRun("topic create solo -p 3 -r 1")
+		in.produce("solo", 6)
+		in.w.Kill(in.node(3))
+		time.Sleep(20 * time.Second)
+		in.w.Must(checkContains(in.Run("cluster remove-node 3 --yes").Stderr, "chronik recover", "--lost 3"))
+		in.w.Must(checkContains(in.MustRun("recover --lost 3"), "next: start node 3 with an empty data directory"))
+	})
+}
