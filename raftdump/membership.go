@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // Membership describes whether a data directory belongs to a multi-node cluster. All offline tools base their advice on
@@ -31,6 +32,22 @@ type Membership struct {
 	identified bool            // node is known
 	image      *metadata.Image // nil if the metadata is lost
 	settings   *config.NodeFiles
+}
+
+// ListOnlyReplicas returns the partitions that the metadata assigns to this node alone.
+func (m *Membership) ListOnlyReplicas() map[ident.TopicPartition]bool {
+	if m.image == nil || !m.identified {
+		return nil
+	}
+	only := map[ident.TopicPartition]bool{}
+	for _, t := range m.image.TopicsByID {
+		for index, p := range t.Partitions {
+			if len(p.Replicas) == 1 && p.Replicas[0] == m.node {
+				only[ident.TopicPartition{TopicID: t.ID, Partition: int32(index)}] = true
+			}
+		}
+	}
+	return only
 }
 
 // Membership looks for evidence of other nodes in the metadata, the member marker file, chronik.peers in the node's

@@ -41,6 +41,9 @@ func PlanRepair(d *Draft) error {
 	if d.IsKafka() {
 		return d.repairKafka()
 	}
+	if err := d.markRollbackOfMember(); err != nil {
+		return err
+	}
 	damaged, err := d.findRefills()
 	if err != nil {
 		return err

@@ -23,14 +23,14 @@ import (
 )
 
 // Files that were replaced by an earlier version of themselves agree with each other. In a cluster, the other nodes
-// reveal that. A single node has only its archive.
+// reveal that, unless they have crashed too. A partition with one replica then has only the archive.
 
 const (
 	storeProbeTimeout = 3 * time.Second // for the first response of the store
 	comparisonTimeout = time.Minute
 )
 
-// Rollback is what the archive of a single node has beyond the node's files.
+// Rollback is what the archive has beyond the files of a node.
 type Rollback struct {
 	Logs []ShortLog // sorted by name
 	// HasOldMetadata means that the archive has manifests that the metadata does not know.
@@ -45,9 +45,15 @@ type ShortLog struct {
 	End, ArchivedEnd int64
 }
 
-// FindRollback compares the directory of a single node with the catalog of its archive. The result is nil if no log is
+// FindRollback compares the logs that no other node has with the catalog of the archive. The result is nil if no log is
 // too short, or if damage explains why. An error means that the archive could not be read.
-func FindRollback(fsys vfs.FS, dir string, dirID [16]byte, openStore func() (store.Store, error)) (*Rollback, error) {
+func FindRollback(
+	fsys vfs.FS, dir string, dirID [16]byte, m *raftdump.Membership, openStore func() (store.Store, error),
+) (*Rollback, error) {
+	only := m.ListOnlyReplicas()
+	if m.Member && len(only) == 0 {
+		return nil, nil
+	}
 	image := readIntactMetadata(fsys, dir, dirID)
 	if image == nil || image.ClusterID == "" {
 		return nil, nil
@@ -69,14 +75,15 @@ func FindRollback(fsys vfs.FS, dir string, dirID [16]byte, openStore func() (sto
 		return nil, err
 	}
 	head, _, _ := archive.ParseManifestName(image.Archive.Head)
-	r := &Rollback{HasOldMetadata: a.Number() > head}
+	r := &Rollback{HasOldMetadata: !m.Member && a.Number() > head} // a cluster continues without a stopped member
 	states, report, err := ReadRecoveredStates(fsys, dir, dirID)
 	if isExplained := err != nil || (mayHaveLostFrames(report) && !r.HasOldMetadata); isExplained {
 		return nil, nil
 	}
 	c := &archiveComparison{
 		Rollback: r, archive: a, image: image, states: states, sources: refill.NewSources(a, fsys, dir),
-		marks: datadir.ReadRefills(fsys, dir),
+		marks:      datadir.ReadRefills(fsys, dir),
+		isCompared: func(id ident.TopicPartition) bool { return !m.Member || only[id] },
 	}
 	if err := errors.Join(c.compareLogs(ctx, report), c.findNewPartitions(ctx)); err != nil || len(r.Logs) == 0 {
 		return nil, err
@@ -117,11 +124,12 @@ func mayHaveLostFrames(report *recovery.Report) bool {
 // archiveComparison holds the state of one call of FindRollback.
 type archiveComparison struct {
 	*Rollback
-	archive *archive.Archive
-	image   *metadata.Image
-	states  map[ident.TopicPartition]logstate.State
-	sources *refill.Sources
-	marks   datadir.Refills
+	archive    *archive.Archive
+	image      *metadata.Image
+	states     map[ident.TopicPartition]logstate.State
+	sources    *refill.Sources
+	marks      datadir.Refills
+	isCompared func(ident.TopicPartition) bool
 }
 
 // compareLogs adds the short logs among the partitions of the metadata, unless their damage is already known.
@@ -135,7 +143,7 @@ func (c *archiveComparison) compareLogs(ctx context.Context, report *recovery.Re
 		for index := range int32(len(t.Partitions)) {
 			// Compaction does not change the end of an offer, and would make it read packs.
 			l := refill.NewLog(c.image, t, index, false)
-			if isDamaged[logstate.DirName(t.Name, index)] || c.marks[l.ID].Pending != nil {
+			if !c.isCompared(l.ID) || isDamaged[logstate.DirName(t.Name, index)] || c.marks[l.ID].Pending != nil {
 				continue
 			}
 			st := c.states[l.ID]
@@ -189,16 +197,16 @@ func (c *archiveComparison) findNewPartitions(ctx context.Context) error {
 	return nil
 }
 
-// verifyAgainstArchive reports the logs of a stopped single node that its archive continues, and notes history.
+// verifyAgainstArchive reports the logs of a stopped node that only the archive continues, and notes history.
 func (v *verifier) verifyAgainstArchive() error {
 	t := v.t
 	if v.level != Fast {
 		v.noteHistory()
 	}
-	if t.openArchive == nil || t.Live || v.level == Fast || v.neverBootstrapped || t.Membership().Member {
+	if t.openArchive == nil || t.Live || v.level == Fast || v.neverBootstrapped {
 		return nil
 	}
-	rollback, err := FindRollback(t.Disk, t.Root, t.DirID, t.openArchive)
+	rollback, err := FindRollback(t.Disk, t.Root, t.DirID, t.Membership(), t.openArchive)
 	// If the files are damaged, the count of the loss names the archive.
 	if err != nil && v.sum.Verdict.Rank() <= finding.Torn.Rank() {
 		v.sum.Notes = append(v.sum.Notes, fmt.Sprintf("the files were not compared with the archive: %v", err))

@@ -132,9 +132,19 @@ func (p *planner) warnOfNewerArchive(ctx context.Context) {
 			"gone back in time, or another copy of the cluster writes to the archive."
 		p.Next = []string{"to get those records, keep producers away, and restore the archive: docs/guide/backup.md"}
 		if len(p.serving()) > 0 {
-			p.Next = append(p.Next, "to count them, or to continue the backup without them: chronik archive take-over")
+			p.Next = append(p.Next, "to list them, or to continue the backup without them: chronik archive take-over")
 		}
 	}
+}
+
+// hasWholeClusterGoneBack is warnOfNewerArchive for a plan that repairs a member which is behind the archive. If the
+// other nodes have gone back too, that plan would count only the partitions with one replica.
+func (p *planner) hasWholeClusterGoneBack(ctx context.Context) bool {
+	isBehind := func(s *subject) bool { return s.first != nil && s.first.Local.HasProblem("behind-archive") }
+	if len(p.subjects) > 1 && !p.losesMetadata && slices.ContainsFunc(p.subjects, isBehind) {
+		p.warnOfNewerArchive(ctx)
+	}
+	return p.IsBehindArchive
 }
 
 func (p *planner) chooseArchiveReader() *subject {

@@ -161,6 +161,10 @@ func (p *planner) run(ctx context.Context) error {
 	if err := p.findLoss(ctx); err != nil || p.IsBlocked {
 		return err
 	}
+	if p.hasWholeClusterGoneBack(ctx) {
+		p.Loss = inventory.Sum(nil)
+		return nil
+	}
 	p.planStartOnly(ctx)
 	if p.describeActions(); len(p.Actions) > 0 {
 		p.ID = p.digest()

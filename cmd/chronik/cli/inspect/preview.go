@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/inventory"
 	"chronik.dev/chronik/client/health"
 	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
@@ -59,6 +60,10 @@ func (r RecoveryPreview) countLoss(ctx context.Context, dirs ...string) health.L
 	if err != nil {
 		return health.LossReport{Uncounted: "The plan has failed: " + err.Error()}
 	}
+	return reportLoss(p)
+}
+
+func reportLoss(p *clusterplan.Plan) health.LossReport {
 	return health.ProposedPlan{
 		ID: p.ID, IsBlocked: p.IsBlocked, IsCommitted: p.IsCommitted, Diagnosis: p.Diagnosis, Loss: p.Loss,
 	}.Report()
@@ -92,25 +97,33 @@ func (r RecoveryPreview) CompleteCluster(ctx context.Context, d *clusterdoctor.D
 	if d.IsRecoverable() || loss.Loss != nil {
 		d.Next = []advice.Step{r.withFlags(advice.Command("recover", dirs))}
 	} else if d.Need == clusterdoctor.NeedsStart && dirs != nil && d.Quorum().Image().Archive.Head != "" {
-		r.compareWithArchive(ctx, d)
+		return r.compareWithArchive(ctx, d)
 	}
 	return loss
 }
 
 // compareWithArchive replaces the advice to start a cluster if its archive is newer. When all disks have gone back in
 // time, nothing else shows that, and new records would get the offsets of archived ones.
-func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdoctor.Diagnosis) {
+func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdoctor.Diagnosis) (loss health.LossReport) {
 	if r.isFast {
-		return
+		return loss
 	}
 	switch p, err := r.plan(ctx, d.ListDirectories()); {
 	case err != nil:
 		d.Notes = append(d.Notes, "The archive could not be compared with the nodes: "+err.Error())
 	case p.IsBehindArchive:
+		d.Verdict = finding.Corrupt
 		d.Diagnosis = p.Diagnosis
 		d.Notes = []string{}
 		d.Next = []advice.Step{advice.Text(p.Next[0])}
+	case p.ID != "" && p.Loss.Total != 0:
+		d.Verdict = finding.Corrupt
+		d.Diagnosis = p.Diagnosis
+		d.Notes = []string{}
+		d.Next = []advice.Step{r.withFlags(advice.Command("recover", d.ListDirectories()))}
+		return reportLoss(p)
 	}
+	return loss
 }
 
 // WriteLoss writes what a recovery would lose.

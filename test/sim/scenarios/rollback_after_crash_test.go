@@ -1,0 +1,122 @@
+package scenarios
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"chronik.dev/chronik/internal/vfs/vfstest"
+)
+
+// In these tests all nodes crash before volumes are restored, so the nodes forget the latest positions of each other.
+
+// outdateOnlyReplica returns the disks as they were before node 1 alone took three records of "solo".
+func (in *incident) outdateOnlyReplica() (old []*vfstest.Mem, partition string) {
+	in.MustRun("topic create solo -p 3 -r 1")
+	in.produce("solo", 6)
+	time.Sleep(70 * time.Second) // for a checkpoint, after which the other nodes are idle
+	partition = regexp.MustCompile(`(?m)^ (\d) +1 `).FindStringSubmatch(in.MustRun("topic describe solo"))[1]
+	old = in.snapshot()
+	for i := range 3 {
+		in.MustRun(fmt.Sprint("produce solo late", i, " --partition ", partition))
+	}
+	return old, partition
+}
+
+func (in *incident) crashAndRestore(old []*vfstest.Mem) {
+	in.crash()
+	for i, disk := range old {
+		in.Machines[i].SetDisk(disk)
+	}
+}
+
+func TestIdleNodesWitnessRollback(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		old, partition := in.outdateOnlyReplica()
+		time.Sleep(70 * time.Second)
+		in.crashAndRestore(old[:1])
+		in.restart()
+		if r := in.Run("produce solo new --timeout 5s --partition " + partition); r.Code == 0 {
+			in.w.Fatalf("an offset is used again: %s", r.Output())
+		}
+		in.w.Must(checkContains(in.recover(""), "solo", "--accept-loss unknown"))
+	})
+}
+
+func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
+	t.Parallel()
+	for _, scope := range []string{"cluster", "member"} {
+		t.Run(scope, func(t *testing.T) {
+			runOffline(t, 3, func(in *incident) {
+				old, partition := in.outdateOnlyReplica()
+				in.MustRun("archive status --wait 30s")
+				in.crashAndRestore(old[:1])
+				target := in.node(1).DataDir() + in.archiveFlag()
+				in.w.Must(checkContains(in.typeIn("wal verify "+target).Output(), "archive at 5", "chronik recover"))
+				line := in.recoverLine() + in.archiveFlag()
+				if scope == "member" {
+					line = "chronik recover " + target
+				}
+				diagnosis := in.typeIn(strings.Replace(line, "recover", "doctor", 1))
+				if diagnosis.Code != 3 {
+					in.w.Errorf("doctor exits with %d, want 3", diagnosis.Code)
+				}
+				in.w.Must(checkContains(diagnosis.Stdout, "gone back in time", "next: "+line))
+				text, apply := in.plan(line)
+				in.w.Must(checkContains(text, "gone back in time", "--accept-loss unknown"))
+				in.w.Must(in.typeIn(apply).Err())
+				in.Start()
+				in.AwaitHealthy()
+				in.w.Must(checkContains(in.MustRun("consume solo --until-end"), "late0", "late2"))
+				in.w.Must(checkContains(in.MustRun("produce solo new --partition "+partition), "offsets 5-5"))
+			}, archiveSetting, "chronik.checkpoint.interval.ms=600000")
+		})
+	}
+}
+
+func TestTakeOverListsRecordsAfterRollback(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		old, _ := in.outdateOnlyReplica()
+		in.MustRun("topic create later")
+		for range 3 {
+			in.MustRun("produce later kept")
+			in.produce("orders", 3)
+			in.MustRun("archive status --wait 30s")
+		}
+		in.crashAndRestore(old)
+		in.w.Must(checkContains(in.typeIn(in.recoverLine()+in.archiveFlag()).Stdout, "The archive is newer"))
+		in.Start()
+		time.Sleep(20 * time.Second)
+		in.produce("orders", 30) // beyond the archived ends
+		text := in.Run("archive take-over").Output()
+		in.w.Must(checkContains(text, "15 archived offsets", "0 to 2 of later-0", "7 to 9 of orders-0"))
+		in.MustRun("archive take-over --apply")
+		in.w.Must(checkContains(in.joinLogs(), "the offsets 7 to 9 of orders-0"))
+		in.w.Must(in.typeIn(regexp.MustCompile(`chronik topic restore.*`).FindString(text) + " --apply").Err())
+		in.w.Must(checkContains(in.MustRun("consume later.restored --until-end"), "kept"))
+	}, archiveSetting)
+}
+
+func TestShortRollbackNamesLostTopic(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.MustRun("archive status --wait 30s")
+		old := in.snapshot()
+		in.MustRun("topic create later")
+		in.MustRun("produce later kept")
+		in.MustRun("archive status --wait 30s")
+		in.crashAndRestore(old)
+		in.Start()
+		time.Sleep(20 * time.Second)
+		in.w.Must(checkContains(in.joinLogs(), "chronik topic restore later --as"))
+	}, archiveSetting)
+}
+
+func (in *incident) joinLogs() string {
+	var all strings.Builder
+	for _, m := range in.Machines {
+		all.WriteString(m.Log())
+	}
+	return all.String()
+}
