@@ -113,6 +113,35 @@ func TestShortRollbackNamesLostTopic(t *testing.T) {
 	}, archiveSetting)
 }
 
+// A leader would take the records of a second producer with the same ID for duplicates, and acknowledge them unwritten.
+func TestNewProducerAfterUnnoticedRollback(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.Stop()
+		time.Sleep(time.Hour)
+		old := in.snapshot()
+		listIDs := func() map[int64]bool {
+			in.Start()
+			in.AwaitHealthy()
+			ids := map[int64]bool{}
+			for range 10 {
+				client := in.Client()
+				id, _, err := client.ProducerID(in.w.Context())
+				client.Close()
+				in.w.Must(err)
+				ids[id] = true
+			}
+			return ids
+		}
+		used := listIDs()
+		in.crashAndRestore(old)
+		for id := range listIDs() {
+			if used[id] {
+				in.w.Fatalf("producer ID %d is assigned again", id)
+			}
+		}
+	})
+}
+
 func (in *incident) joinLogs() string {
 	var all strings.Builder
 	for _, m := range in.Machines {
