@@ -34,12 +34,12 @@ type Membership struct {
 	settings   *config.NodeFiles
 }
 
-// ListOnlyReplicas returns the partitions that the metadata assigns to this node alone.
-func (m *Membership) ListOnlyReplicas() map[ident.TopicPartition]bool {
+// ListOnlyReplicas returns the ID of this node, and the partitions that the metadata assigns to it alone.
+func (m *Membership) ListOnlyReplicas() (nodeID int32, only map[ident.TopicPartition]bool) {
 	if m.image == nil || !m.identified {
-		return nil
+		return -1, nil
 	}
-	only := map[ident.TopicPartition]bool{}
+	only = map[ident.TopicPartition]bool{}
 	for _, t := range m.image.TopicsByID {
 		for index, p := range t.Partitions {
 			if len(p.Replicas) == 1 && p.Replicas[0] == m.node {
@@ -47,7 +47,7 @@ func (m *Membership) ListOnlyReplicas() map[ident.TopicPartition]bool {
 			}
 		}
 	}
-	return only
+	return m.node, only
 }
 
 // Membership looks for evidence of other nodes in the metadata, the member marker file, chronik.peers in the node's

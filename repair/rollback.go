@@ -38,7 +38,7 @@ func (d *Draft) markRollbackOfMember() error {
 	if rollback == nil {
 		return nil
 	}
-	marks, only := datadir.ReadRefills(d.FS, d.Dir), m.ListOnlyReplicas()
+	marks, only := datadir.ReadRefills(d.FS, d.Dir), rollback.OnlyReplicas
 	for id := range only {
 		entry := marks[id]
 		entry.Pending = cmp.Or(entry.Pending, &datadir.PendingRefill{})

@@ -37,6 +37,8 @@ type Rollback struct {
 	HasOldMetadata bool
 	// NewestIndex is the Raft index of the last creation of a partition that the metadata lacks, or 0.
 	NewestIndex uint64
+	// OnlyReplicas has the partitions that both the metadata and the archive assign to a member alone.
+	OnlyReplicas map[ident.TopicPartition]bool
 }
 
 // ShortLog is a log that the archive continues.
@@ -50,7 +52,7 @@ type ShortLog struct {
 func FindRollback(
 	fsys vfs.FS, dir string, dirID [16]byte, m *raftdump.Membership, openStore func() (store.Store, error),
 ) (*Rollback, error) {
-	only := m.ListOnlyReplicas()
+	nodeID, only := m.ListOnlyReplicas()
 	if m.Member && len(only) == 0 {
 		return nil, nil
 	}
@@ -76,6 +78,12 @@ func FindRollback(
 	}
 	head, _, _ := archive.ParseManifestName(image.Archive.Head)
 	r := &Rollback{HasOldMetadata: !m.Member && a.Number() > head} // a cluster continues without a stopped member
+	if m.Member {
+		if err := dropReassigned(ctx, a, nodeID, only); err != nil {
+			return nil, err
+		}
+		r.OnlyReplicas = only
+	}
 	states, report, err := ReadRecoveredStates(fsys, dir, dirID)
 	if isExplained := err != nil || (mayHaveLostFrames(report) && !r.HasOldMetadata); isExplained {
 		return nil, nil
@@ -90,6 +98,20 @@ func FindRollback(
 	}
 	slices.SortFunc(r.Logs, func(a, b ShortLog) int { return a.Compare(b.PartitionName) })
 	return r, nil
+}
+
+// dropReassigned removes the partitions that the archive's newest metadata assigns to other nodes too. Those may have
+// continued the log while this node was stopped.
+func dropReassigned(ctx context.Context, a *archive.Archive, nodeID int32, only map[ident.TopicPartition]bool) error {
+	newest, err := a.GetNewestMetadata(ctx)
+	for _, t := range newest.GetTopics() {
+		for index, p := range t.Partitions {
+			if len(t.Id) == 16 && !slices.Equal(p.Replicas, []int32{nodeID}) {
+				delete(only, ident.TopicPartition{TopicID: [16]byte(t.Id), Partition: int32(index)})
+			}
+		}
+	}
+	return err
 }
 
 // readIntactMetadata returns nil if the Raft state is damaged.
@@ -167,11 +189,10 @@ func (c *archiveComparison) compareLogs(ctx context.Context, report *recovery.Re
 
 // findNewPartitions adds the archived partitions that were created after the last entry of the metadata.
 func (c *archiveComparison) findNewPartitions(ctx context.Context) error {
-	versions := c.archive.MetadataVersions()
-	if !c.HasOldMetadata || len(versions) == 0 {
+	if !c.HasOldMetadata {
 		return nil
 	}
-	newest, err := archive.GetMetadata(ctx, c.archive.Store, versions[len(versions)-1].Object)
+	newest, err := c.archive.GetNewestMetadata(ctx)
 	if err != nil {
 		return err
 	}

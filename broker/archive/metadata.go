@@ -97,6 +97,15 @@ func PutMetadata(ctx context.Context, s store.Store, writer string, content []by
 	return newReference(name, data), nil
 }
 
+// GetNewestMetadata reads the metadata of the newest point. It returns nil if the archive has no point.
+func (a *Archive) GetNewestMetadata(ctx context.Context) (*metapb.Snapshot, error) {
+	versions := a.MetadataVersions()
+	if len(versions) == 0 {
+		return nil, nil
+	}
+	return GetMetadata(ctx, a.Store, versions[len(versions)-1].Object)
+}
+
 // GetMetadata reads a metadata object.
 func GetMetadata(ctx context.Context, s store.Store, ref *archivepb.Reference) (*metapb.Snapshot, error) {
 	data, err := getReferenced(ctx, s, ref)

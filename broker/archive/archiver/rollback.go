@@ -36,11 +36,7 @@ func findNewer(ctx context.Context, a *archive.Archive, image *metadata.Image) (
 
 // listNewer returns the offsets of clients' topics that the newest point has after some earlier positions.
 func listNewer(ctx context.Context, a *archive.Archive, known positions) (all []*archiverpb.NewerRange, _ error) {
-	versions := a.MetadataVersions()
-	if len(versions) == 0 {
-		return nil, nil
-	}
-	newest, err := archive.GetMetadata(ctx, a.Store, versions[len(versions)-1].Object)
+	newest, err := a.GetNewestMetadata(ctx)
 	if archive.IsDamage(err) {
 		return nil, nil // that point cannot be restored, and the damage must not keep the backup stopped
 	} else if err != nil {

@@ -39,6 +39,8 @@ type Plan struct {
 	AwaitsStart bool `json:"awaits_start,omitempty"`
 	// IsBehindArchive means that the nodes need no repair, but that the archive is newer than their metadata.
 	IsBehindArchive bool `json:"behind_archive,omitempty"`
+	// HasNodeBehindArchive means that the archive has later records than the files of a stopped node.
+	HasNodeBehindArchive bool `json:"-"`
 }
 
 // Option is a Choice with which a plan can be made.

@@ -111,8 +111,7 @@ func (p *planner) findClusterIDInArchive(ctx context.Context, nodes []*subject) 
 // warnOfNewerArchive replaces the all-clear of a plan if the archive has manifests that the metadata does not know.
 // If all disks have gone back in time, nothing else shows that.
 func (p *planner) warnOfNewerArchive(ctx context.Context) {
-	if p.choice.WithoutArchive || p.AwaitsStart ||
-		slices.ContainsFunc(p.subjects, func(s *subject) bool { return s.HasFollowUp }) {
+	if p.choice.WithoutArchive || p.hasPlanForArchive(ctx) {
 		return
 	}
 	limited, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -137,11 +136,20 @@ func (p *planner) warnOfNewerArchive(ctx context.Context) {
 	}
 }
 
+// hasPlanForArchive reports whether an earlier plan has dealt with an archive that is newer than the metadata.
+func (p *planner) hasPlanForArchive(ctx context.Context) bool {
+	if !slices.ContainsFunc(p.subjects, func(s *subject) bool { return s.HasFollowUp }) {
+		return p.AwaitsStart
+	}
+	// A plan for one member has not seen the metadata of the others.
+	w := p.survey.findFollowUp(ctx)
+	return w == nil || len(w.Nodes) > 1 || len(p.subjects) == 1 || w.ArchiveManifest > 0 || w.WithoutArchive
+}
+
 // hasWholeClusterGoneBack is warnOfNewerArchive for a plan that repairs a member which is behind the archive. If the
 // other nodes have gone back too, that plan would count only the partitions with one replica.
 func (p *planner) hasWholeClusterGoneBack(ctx context.Context) bool {
-	isBehind := func(s *subject) bool { return s.first != nil && s.first.Local.HasProblem("behind-archive") }
-	if len(p.subjects) > 1 && !p.losesMetadata && slices.ContainsFunc(p.subjects, isBehind) {
+	if len(p.subjects) > 1 && !p.losesMetadata && p.HasNodeBehindArchive {
 		p.warnOfNewerArchive(ctx)
 	}
 	return p.IsBehindArchive
@@ -199,6 +207,13 @@ func (p *planner) describeLack(s *stock) lack {
 }
 
 func (s *stock) addOffer(o *offer) {
+	// The diagnosis compares only intact logs with the archive. An end before archived records proves nothing.
+	if s.isDamaged && len(s.Copies) == 1 && o.Place == inventory.InArchive {
+		if c := &s.Copies[0]; c.ProvesEnd && !c.IsLeading && max(c.End, c.Expected) < o.End {
+			c.ProvesEnd = false
+			s.Cause = fmt.Sprintf("the disk of node %d has gone back in time, perhaps in other topics too", c.Node)
+		}
+	}
 	// The node truncates records that were never committed, if the archive has those of a later leader.
 	for i := range s.Copies {
 		if c := &s.Copies[i]; c.Place == inventory.OnReplica && o.Keep < s.result.Last.End {

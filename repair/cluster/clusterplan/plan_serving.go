@@ -172,7 +172,7 @@ func (p *planner) planElections() {
 	case n > 0:
 		p.Diagnosis = awaitsNodes
 		p.note("No running node has a replica of %s, such as %s. Start the lost nodes with empty data directories, "+
-			"and run this command again.", humanize.Count(n, "partition"), stalls.homeless[0])
+			"and run this command again without --lost.", humanize.Count(n, "partition"), stalls.homeless[0])
 		if len(p.choice.Lost) > 0 && len(p.elections) == 0 {
 			p.Next = append(p.Next, replaceStep(p.choice.Lost, peerAddresses(p.serving())).String())
 		}

@@ -143,6 +143,7 @@ func (p *planner) run(ctx context.Context) error {
 		row := s.Row
 		if s.first != nil && s.State != stats.StateServing {
 			describeFiles(&row, s.first)
+			p.HasNodeBehindArchive = p.HasNodeBehindArchive || s.first.Local.HasProblem("behind-archive")
 		}
 		if s.first != nil && s.first.Unverified > 0 {
 			p.note("The logs of %s (%s) were not verified; it scrubs them when it starts.", s,

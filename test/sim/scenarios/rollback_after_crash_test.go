@@ -12,6 +12,8 @@ import (
 
 // In these tests all nodes crash before volumes are restored, so the nodes forget the latest positions of each other.
 
+const rareCheckpoints = "chronik.checkpoint.interval.ms=600000"
+
 // outdateOnlyReplica returns the disks as they were before node 1 alone took three records of "solo".
 func (in *incident) outdateOnlyReplica() (old []*vfstest.Mem, partition string) {
 	in.MustRun("topic create solo -p 3 -r 1")
@@ -71,9 +73,52 @@ func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
 				in.AwaitHealthy()
 				in.w.Must(checkContains(in.MustRun("consume solo --until-end"), "late0", "late2"))
 				in.w.Must(checkContains(in.MustRun("produce solo new --partition "+partition), "offsets 5-5"))
-			}, archiveSetting, "chronik.checkpoint.interval.ms=600000")
+			}, archiveSetting, rareCheckpoints)
 		})
 	}
+}
+
+func TestArchiveWitnessesRollbackOfDamagedLog(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.MustRun("topic create solo -p 3 -r 1")
+		in.produce("solo", 6)
+		in.recycleWALs()
+		in.Start()
+		in.AwaitHealthy()
+		old := in.snapshot()
+		in.produce("solo", 9)
+		in.MustRun("archive status --wait 30s")
+		in.crashAndRestore(old[:1])
+		in.removeOnlyLog()
+		in.w.Must(checkContains(in.recover(in.archiveFlag()), "gone back in time", "--accept-loss unknown"))
+		in.checkRecords()
+	}, archiveSetting, rareCheckpoints)
+}
+
+func TestRestoredMemberOfPartitionThatGainedReplicas(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		old, _ := in.outdateOnlyReplica()
+		in.MustRun("partition reassign plan --topic solo --replicas 3 --out plan.json")
+		in.MustRun("partition reassign apply plan.json")
+		time.Sleep(20 * time.Second)
+		in.crashAndRestore(old[:1])
+		in.w.Must(in.typeIn("doctor " + in.node(1).DataDir() + in.archiveFlag()).Err())
+	}, archiveSetting, rareCheckpoints)
+}
+
+func TestRepairOfMemberKeepsWarningOfNewerArchive(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		old, _ := in.outdateOnlyReplica()
+		for range 3 {
+			in.produce("orders", 3)
+			in.MustRun("archive status --wait 30s")
+		}
+		in.crashAndRestore(old)
+		_, apply := in.plan("chronik recover " + in.node(1).DataDir() + in.archiveFlag())
+		in.w.Must(in.typeIn(apply).Err())
+		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
+		in.w.Must(checkContains(in.typeIn(doctor+in.archiveFlag()).Stdout, "The archive is newer"))
+	}, archiveSetting)
 }
 
 func TestTakeOverListsRecordsAfterRollback(t *testing.T) {

@@ -116,7 +116,7 @@ func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdocto
 		d.Diagnosis = p.Diagnosis
 		d.Notes = []string{}
 		d.Next = []advice.Step{advice.Text(p.Next[0])}
-	case p.ID != "" && p.Loss.Total != 0:
+	case p.HasNodeBehindArchive:
 		d.Verdict = finding.Corrupt
 		d.Diagnosis = p.Diagnosis
 		d.Notes = []string{}
