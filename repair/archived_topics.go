@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
@@ -71,11 +70,10 @@ func (d *Draft) readArchivedMetadata(image *metadata.Image) (*metapb.Snapshot, e
 		return nil, err
 	}
 	a, err := d.openArchive(info.Identity.ClusterID, image.Archive.Head)
-	if a == nil || len(a.MetadataVersions()) == 0 {
+	if a == nil {
 		return nil, err
 	}
-	versions := a.MetadataVersions()
-	return archive.GetMetadata(context.Background(), a.Store, versions[len(versions)-1].Object)
+	return a.GetNewestMetadata(context.Background())
 }
 
 // adoptHistories gives rebuilt metadata the histories in its archive, so that the node never serves without them.

@@ -108,11 +108,10 @@ func FindMissingHistory(
 
 // ListArchivedTopics returns the topics that have history at the newest point of an archive, which may be nil.
 func ListArchivedTopics(ctx context.Context, a *archive.Archive) (all []metadata.ArchivedTopic, _ error) {
-	if a == nil || len(a.Histories()) == 0 || len(a.MetadataVersions()) == 0 {
+	if a == nil || len(a.Histories()) == 0 {
 		return nil, nil
 	}
-	versions := a.MetadataVersions()
-	newest, err := archive.GetMetadata(ctx, a.Store, versions[len(versions)-1].Object)
+	newest, err := a.GetNewestMetadata(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +119,7 @@ func ListArchivedTopics(ctx context.Context, a *archive.Archive) (all []metadata
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range newest.Topics {
+	for _, t := range newest.GetTopics() {
 		topic := metadata.ArchivedTopic{
 			Name: t.Name, Tiering: map[string]string{}, Histories: map[int32]metadata.History{},
 		}

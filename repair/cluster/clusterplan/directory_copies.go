@@ -165,11 +165,10 @@ func (o *offer) read(source *refill.Offer, l *lack) error {
 // listArchived answers opArchived.
 func (d *directory) listArchived(ctx context.Context, r *request, resp *response) error {
 	a, err := d.openArchive(ctx, r.Archive, resp)
-	if err != nil || a == nil || len(a.MetadataVersions()) == 0 {
+	if err != nil || a == nil {
 		return err
 	}
-	versions := a.MetadataVersions()
-	newest, err := archive.GetMetadata(ctx, a.Store, versions[len(versions)-1].Object)
+	newest, err := a.GetNewestMetadata(ctx)
 	if err != nil {
 		return err
 	}
