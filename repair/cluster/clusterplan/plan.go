@@ -41,6 +41,8 @@ type Plan struct {
 	IsBehindArchive bool `json:"behind_archive,omitempty"`
 	// HasNodeBehindArchive means that the archive has later records than the files of a stopped node.
 	HasNodeBehindArchive bool `json:"-"`
+	// ArchiveNote is the note which says why the archive could not be compared with the nodes, or "".
+	ArchiveNote string `json:"-"`
 }
 
 // Option is a Choice with which a plan can be made.

@@ -119,7 +119,8 @@ func (p *planner) warnOfNewerArchive(ctx context.Context) {
 	query := &request{Op: opOffers, Archive: &archiveLocation{ClusterID: p.ClusterID}}
 	r, err := p.chooseArchiveReader().ask(limited, query)
 	if err != nil && exit.Code(err) != exit.Version {
-		p.note("The archive could not be compared with the nodes: %v", err)
+		p.ArchiveNote = "The archive could not be compared with the nodes: " + err.Error()
+		p.note("%s", p.ArchiveNote)
 	}
 	// The metadata is read second, so that a cluster which is writing has at most one manifest to commit.
 	if err != nil || r.Manifest == 0 || p.loadImage(ctx) != nil {

@@ -60,6 +60,9 @@ func (p *planner) planWithoutController(ctx context.Context) error {
 				p.Diagnosis = "This member of a cluster has damage that the other nodes cannot repair."
 				return nil
 			}
+			if p.isOffline && len(p.subjects) == 1 && !p.hasSteps() {
+				p.note("If the other nodes are serving, this one needs no plan: start it.")
+			}
 			p.askForNodes(d.NotExamined, d.Quorum().Obstacle)
 		case clusterdoctor.NeedsStart:
 			p.addIncomplete(incomplete)

@@ -121,6 +121,16 @@ func TestRepairOfMemberKeepsWarningOfNewerArchive(t *testing.T) {
 	}, archiveSetting)
 }
 
+func TestStoppedMembersThatNeedNoPlan(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.MustRun("archive status --wait 30s")
+		in.Stop()
+		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
+		in.w.Must(checkContains(in.typeIn(doctor+" --archive /missing").Stdout, "could not be compared"))
+		in.w.Must(checkContains(in.typeIn("chronik recover "+in.node(1).DataDir()).Stdout, "needs no plan"))
+	}, archiveSetting)
+}
+
 func TestTakeOverListsRecordsAfterRollback(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		old, _ := in.outdateOnlyReplica()

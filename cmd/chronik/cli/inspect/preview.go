@@ -122,6 +122,8 @@ func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdocto
 		d.Notes = []string{}
 		d.Next = []advice.Step{r.withFlags(advice.Command("recover", d.ListDirectories()))}
 		return reportLoss(p)
+	case p.ArchiveNote != "":
+		d.Notes = append(d.Notes, p.ArchiveNote)
 	}
 	return loss
 }
