@@ -301,6 +301,9 @@ func (d *disaster) judgeLosses(t *topic) {
 			left = &partitionRemains{}
 		}
 		t.acceptStatement(st, left)
+		if d.hasReplica(t.name, partition, func(m *world.Machine) bool { return d.damages[m] == "host" }) {
+			t.markGaps(st, left)
+		}
 		if len(st.Lost) > 0 {
 			lossCounted.report()
 		}

@@ -113,6 +113,21 @@ func (h *history) judgeStatement(st statement, left *partitionRemains) error {
 	return nil
 }
 
+// markGaps sets isInGap for the stated losses that a surviving record follows; see "Lost offsets" in the manual.
+func (h *history) markGaps(st statement, left *partitionRemains) {
+	lastKept := int64(-1)
+	for _, r := range h.records {
+		if _, survives := left.find(r); survives && r.partition == st.Partition {
+			lastKept = max(lastKept, r.offset)
+		}
+	}
+	for _, r := range h.records {
+		if r.partition == st.Partition && r.offset < lastKept && st.isLost(r.offset) {
+			r.isInGap = true
+		}
+	}
+}
+
 // acceptStatement allows the records to be missing that a plan has stated as lost, unless they survive.
 func (h *history) acceptStatement(st statement, left *partitionRemains) {
 	// Compaction may have removed a record in favour of one that is lost now.
