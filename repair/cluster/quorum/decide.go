@@ -161,6 +161,9 @@ func New(all []*Survivor, id [16]byte, now time.Time, tool string) (*Recovery, e
 			return nil, err
 		}
 	}
+	if err := d.shrinkISRs(); err != nil {
+		return nil, err
+	}
 	d.Hash = fmt.Sprintf("%016x", d.state.Hash())
 	d.Metadata, err = d.state.Snapshot()
 	return d.Recovery, err

@@ -196,19 +196,51 @@ func (d *decision) isOutdated(node int32, own *Replica, p *metadata.Partition, r
 // deposeOutdatedLeaders takes the leader from each partition that gets an unclean election. The state machine would
 // otherwise reject the election, because it trusts the ISR.
 func (d *decision) deposeOutdatedLeaders() error {
-	changed := map[[16]byte]*metadata.Topic{}
+	changed := editedTopics{}
 	for _, e := range d.elections {
 		t := d.state.Image().TopicsByID[[16]byte(e.TopicId)]
-		if !e.Unclean || t.Partitions[e.Partition].Leader < 0 {
+		if e.Unclean && t.Partitions[e.Partition].Leader >= 0 {
+			changed.edit(t, int32(e.Partition)).Leader = -1
+		}
+	}
+	return d.adoptEdited(changed)
+}
+
+// shrinkISRs removes the intact replicas that lack records of their new leader. Such a replica may have gone back in
+// time unnoticed. It would replace a leader that starts late, which would then truncate what the plan keeps.
+func (d *decision) shrinkISRs() error {
+	byPartition, changed := d.replicasByPartition(), editedTopics{}
+	for _, f := range d.Partitions {
+		replicas := byPartition[partitionKey{f.TopicID, f.Partition}]
+		leader := replicas[f.Leader]
+		if leader == nil || leader.Problem != "" {
 			continue
 		}
-		if changed[t.ID] == nil {
-			clone := *t
-			clone.Partitions = slices.Clone(t.Partitions)
-			changed[t.ID] = &clone
+		isShort := func(node int32) bool {
+			c := cmp.Or(replicas[node], &Replica{})
+			return c.Problem == "" && (c.End < leader.End || (c.End > 0 && c.Epoch < leader.Epoch))
 		}
-		changed[t.ID].Partitions[e.Partition].Leader = -1
+		t := d.state.Image().TopicsByID[parseID(f.TopicID)]
+		if isr := t.Partitions[f.Partition].ISR; slices.ContainsFunc(isr, isShort) {
+			changed.edit(t, f.Partition).ISR = slices.DeleteFunc(slices.Clone(isr), isShort)
+		}
 	}
+	return d.adoptEdited(changed)
+}
+
+// editedTopics has changed copies of topics, because an image is immutable.
+type editedTopics map[[16]byte]*metadata.Topic
+
+func (e editedTopics) edit(t *metadata.Topic, partition int32) *metadata.Partition {
+	if e[t.ID] == nil {
+		clone := *t
+		clone.Partitions = slices.Clone(t.Partitions)
+		e[t.ID] = &clone
+	}
+	return &e[t.ID].Partitions[partition]
+}
+
+func (d *decision) adoptEdited(changed editedTopics) error {
 	if len(changed) == 0 {
 		return nil
 	}
