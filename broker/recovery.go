@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,9 +114,9 @@ func (b *Broker) readPromises() []inventory.Promise {
 
 // LoadFollowUp reads the follow-up of a recovery from the data directory, or notices that it has ended.
 func (b *Broker) LoadFollowUp() {
-	promises := b.readPromises()
-	b.leaders.SetPromises(promises)
-	b.resyncer.SetPromises(promises)
+	w := cmp.Or(b.readFollowUp(), &followup.Work{})
+	b.leaders.SetPromises(w.Partitions, w.Nodes)
+	b.resyncer.SetPromises(w.Partitions)
 	b.scrubbed.Clear()
 }
 

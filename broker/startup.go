@@ -238,6 +238,7 @@ func (b *Broker) startReplication() {
 		Offline:      b.offline,
 		Refiller:     b.refiller,
 		IsRolledBack: b.guard.IsRolledBack,
+		Promise:      b.leaders.FindPromise,
 		MaxLag: func() time.Duration {
 			return time.Duration(b.Config().ReplicaLagTimeMaxMs()) * time.Millisecond
 		},

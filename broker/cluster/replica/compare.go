@@ -65,6 +65,11 @@ type Survey struct {
 	IsRolledBack  bool // the disk of this node is known to have gone back in time
 	IsEndUnknown  bool // see Refiller
 	LacksExpected bool // an absent replica was live when an operator accepted a loss
+
+	// Promised is the log end that the plan of an unfinished recovery has counted, or 0. LacksSurvivor means that the
+	// plan has also counted a replica that is absent now.
+	Promised      int64
+	LacksSurvivor bool
 }
 
 // Action is what an elected replica does.
@@ -100,7 +105,8 @@ func Decide(a Assignment, s Survey) Decision {
 	c.trusted = c.unclean || c.anyInISR(func(o *Summary) bool { return o.Current || o.Legacy })
 	// A replica that is still being scanned may turn out to hold more than all others. It can be ignored only after an
 	// unclean election, or if another ISR member is known to hold all committed records.
-	if !c.trusted && slices.ContainsFunc(s.Others, func(o Summary) bool { return o.Scanning }) {
+	isScanning := slices.ContainsFunc(s.Others, func(o Summary) bool { return o.Scanning })
+	if isScanning && (!c.trusted || c.lacksPromised()) {
 		return Decision{Action: Wait}
 	}
 	// Find the best log, and the highest offset that any eligible replica knows to have been committed.
@@ -120,7 +126,7 @@ func Decide(a Assignment, s Survey) Decision {
 	waits := mayMissRecords && s.Waited < c.absentTimeout(d.Confirmed) && !s.Accepted(AbsentReplica) &&
 		!s.Accepted(MissingTail)
 	switch {
-	case s.LacksExpected:
+	case s.LacksExpected, s.LacksSurvivor && (best.End < s.Promised || best.Offline):
 		d.Obstacle = AbsentReplica
 	case s.Own.Offline && !c.isComplete(best, d.Committed) && !c.unclean && !s.Accepted(MissingTail):
 		// This replica is damaged, and nothing proves that even the best log reaches the last acknowledged record.
@@ -204,14 +210,19 @@ func (c *comparison) isEligible(o *Summary) bool {
 // The other replicas may then have the only copies of its records.
 func (c *comparison) isDamagedSinceElection() bool {
 	isWritten := func(s Summary) bool { return s.lastEpoch() >= c.assignment.UncleanEpoch }
-	return (c.Own.Offline || c.Own.Reported) && !isWritten(c.Own) && !slices.ContainsFunc(c.Others, isWritten)
+	return c.isDamaged() && !isWritten(c.Own) && !slices.ContainsFunc(c.Others, isWritten)
 }
+
+// isDamaged reports whether this replica is offline, or is known to have lost data.
+func (c *comparison) isDamaged() bool { return c.Own.Offline || c.Own.Reported || c.lacksPromised() }
+
+func (c *comparison) lacksPromised() bool { return c.Own.End < c.Promised }
 
 // isBetter reports whether o should lead instead of the best replica so far.
 func (c *comparison) isBetter(o, best *Summary) bool {
 	// Records past this offset exist in only one of the two logs.
 	common := best.CommonEnd(o)
-	inISR, damaged := slices.Contains(c.assignment.ISR, o.Node), c.Own.Offline || c.Own.Reported
+	inISR, damaged := slices.Contains(c.assignment.ISR, o.Node), c.isDamaged()
 	switch {
 	case best.End > common && best.HighWatermark > common:
 		// If o also has committed records there, it will not truncate them, and an operator must decide.

@@ -119,11 +119,18 @@ func (m *Manager) Survey(id ident.TopicPartition, leaderEpoch int32, others []Su
 	m.mu.RLock()
 	image := m.image
 	m.mu.RUnlock()
+	var survivors []int32
+	if m.opts.Promise != nil {
+		s.Promised, survivors = m.opts.Promise(id)
+	}
 	for _, node := range a.Replicas {
 		answered := slices.ContainsFunc(others, func(o Summary) bool { return o.Node == node })
 		// A node that is no longer registered is not expected to return, so nothing waits for it.
 		if node != m.opts.NodeID && !answered && image.Brokers[node] != nil {
 			s.Absent = append(s.Absent, node)
+			if !accepted[AbsentReplica] && slices.Contains(survivors, node) {
+				s.LacksSurvivor = true
+			}
 			if !accepted[AbsentReplica] && m.isExpected(expectedReplica{id, leaderEpoch, node}, a.UncleanEpoch) {
 				s.LacksExpected = true
 			}

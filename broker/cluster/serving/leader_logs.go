@@ -11,7 +11,6 @@ import (
 	"chronik.dev/chronik/broker/cluster/membership"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
-	"chronik.dev/chronik/broker/storage/inventory"
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -54,7 +53,7 @@ type LeaderLogs struct {
 	history     *history.Reader
 
 	isRegistered func() bool
-	promises     atomic.Pointer[map[ident.TopicPartition]inventory.Promise] // see SetPromises
+	promises     atomic.Pointer[promises] // see SetPromises
 }
 
 // NewLeaderLogs creates the lookup of led partitions.

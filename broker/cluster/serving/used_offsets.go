@@ -13,15 +13,27 @@ import (
 // A recovery plan knows of used offsets of which no replica knows: from the positions of groups, and from nodes that it
 // sets aside. A leader skips them before it serves, so that no consumer passes over a new record.
 
+// promises is what the plan of a recovery has said.
+type promises struct {
+	byID      map[ident.TopicPartition]inventory.Promise
+	survivors []int32
+}
+
 // SetPromises replaces the promises of the recovery that is being finished.
-func (ll *LeaderLogs) SetPromises(all []inventory.Promise) {
+func (ll *LeaderLogs) SetPromises(all []inventory.Promise, survivors []int32) {
 	byID := map[ident.TopicPartition]inventory.Promise{}
 	for _, p := range all {
-		if p.UsedEnd > p.KeptEnd {
-			byID[p.ID()] = p
-		}
+		byID[p.ID()] = p
 	}
-	ll.promises.Store(&byID)
+	ll.promises.Store(&promises{byID, survivors})
+}
+
+// FindPromise returns the log end that the plan has promised for a partition, and the nodes that it has counted on.
+func (ll *LeaderLogs) FindPromise(id ident.TopicPartition) (end int64, survivors []int32) {
+	if all := ll.promises.Load(); all != nil && all.byID[id].KeptEnd > 0 {
+		return all.byID[id].KeptEnd, all.survivors
+	}
+	return 0, nil
 }
 
 // skipUsedOffsets returns l, once its next offset is one that was never used.
@@ -30,9 +42,9 @@ func (ll *LeaderLogs) skipUsedOffsets(id ident.TopicPartition, l LeaderLog) (Lea
 	if promises == nil {
 		return l, nil
 	}
-	p, isPromised := (*promises)[id]
+	p := promises.byID[id]
 	// A replica with more records may still start, and can take over only while this leader has appended nothing.
-	if !isPromised || l.LogEnd() < p.KeptEnd {
+	if p.UsedEnd <= p.KeptEnd || l.LogEnd() < p.KeptEnd {
 		return l, nil
 	}
 	if err := ll.SkipTo(l, p.UsedEnd); err != nil {

@@ -93,7 +93,7 @@ func Count(s Stock) Partition {
 		p.InHistory = max(0, min(c.start, s.History.End)-s.History.Start-p.MissingHistory.Len())
 		p.Kept += p.InHistory
 	}
-	end := c.findLost(&p)
+	end := c.findLost(&p, s.PromisedEnd)
 	if s.MayHaveContinued || !c.isEndProven() {
 		p.UnknownFrom = &end
 	}
@@ -159,8 +159,8 @@ func (c *counter) takeFrom(place Place) int64 {
 }
 
 // findLost compares the witnesses with what is kept. It returns the offset up to which they reach.
-func (c *counter) findLost(p *Partition) (end int64) {
-	end = max(p.KeptEnd, c.log.Expected, c.history.End)
+func (c *counter) findLost(p *Partition, promisedEnd int64) (end int64) {
+	end = max(p.KeptEnd, c.log.Expected, c.history.End, promisedEnd)
 	var diverged Offsets
 	for i := range c.copies {
 		other := &c.copies[i]

@@ -109,6 +109,8 @@ type Stock struct {
 	Cause string
 	// MayHaveContinued means that records may have been acknowledged of which none of the copies knows.
 	MayHaveContinued bool
+	// PromisedEnd is the log end that an earlier plan has counted with a node that is lost now, or 0.
+	PromisedEnd int64
 }
 
 // readable returns the offsets that the copy has in [from, to).

@@ -46,6 +46,24 @@ func (s *survey) findFollowUp(ctx context.Context) (newest *followup.Work) {
 	return newest
 }
 
+// addBrokenPromises makes an unfinished plan a witness of used offsets, if one of its nodes has been lost since.
+func (p *planner) addBrokenPromises(ctx context.Context) {
+	if len(p.choice.Lost) == 0 {
+		return
+	}
+	w := p.survey.findFollowUp(ctx)
+	if w == nil || !slices.ContainsFunc(w.Nodes, func(id int32) bool { return slices.Contains(p.choice.Lost, id) }) {
+		return
+	}
+	ends := map[ident.TopicPartition]int64{}
+	for _, promise := range w.Partitions {
+		ends[promise.ID()] = promise.KeptEnd
+	}
+	for _, s := range p.stocks {
+		s.PromisedEnd = ends[s.want.ID()]
+	}
+}
+
 // listKept returns those of the counted partitions that keep what a follow-up has promised.
 func (p *planner) listKept(w *followup.Work) (kept []ident.PartitionName) {
 	promises := map[ident.PartitionName]inventory.Promise{}

@@ -70,6 +70,7 @@ func (p *planner) takeStock(ctx context.Context) error {
 	p.renameReplacedTopics()
 	p.askForOffers(ctx)
 	p.addPositions(all)
+	p.addBrokenPromises(ctx)
 	for _, s := range p.stocks {
 		s.result = inventory.Count(s.Stock)
 	}

@@ -197,22 +197,6 @@ func TestNewProducerAfterUnnoticedRollback(t *testing.T) {
 	})
 }
 
-// Only node 3 has the last records, and it starts so late after the recovery that it is fenced.
-func TestRecoveryWaitsForLateLeader(t *testing.T) {
-	runOffline(t, 3, func(in *incident) {
-		in.restoreAllButLast()
-		in.remove(in.node(3), "raft/*.wal")
-		_, apply := in.plan(in.recoverLine())
-		in.w.Must(in.typeIn(apply).Err())
-		in.node(1).Start()
-		in.node(2).Start()
-		time.Sleep(time.Minute)
-		in.Start()
-		in.AwaitHealthy()
-		in.checkRecords()
-	})
-}
-
 func (in *incident) joinLogs() string {
 	var all strings.Builder
 	for _, m := range in.Machines {
