@@ -60,6 +60,10 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 				(!strings.HasSuffix(e.Name(), partitionSuffix) && !strings.Contains(e.Name(), name)) {
 				continue
 			}
+			// What left topics/ under the right name was not renamed, but replaced by an earlier repair.
+			if place == datadir.QuarantineDir && strings.HasPrefix(e.Name()+".", datadir.TopicsDir+"_"+name+".") {
+				continue
+			}
 			if id, err := logdir.ReadTopicID(t.fs, path); err == nil && id == ck.Partitions[i].ID {
 				return moveCommand(path, missing)
 			}

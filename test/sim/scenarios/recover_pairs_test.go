@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -97,6 +98,18 @@ func TestReindexAfterCleaning(t *testing.T) {
 			}, "log.retention.check.interval.ms=1000")
 		})
 	}
+}
+
+func TestQuarantinedCopyIsNoRenamedDirectory(t *testing.T) {
+	runOffline(t, 1, func(in *incident) {
+		in.recycleWALs()
+		m := in.node(1)
+		_, err := datadir.Quarantine(m.Disk(), m.DataDir(), "topics/orders-0", "it was rebuilt", time.Now())
+		in.w.Must(err)
+		in.remove(m, "quarantine/topics_orders-0/*.log")
+		in.w.Must(checkContains(in.recover(in.archiveFlag()), "Loss: nothing"))
+		in.checkRecords()
+	}, archiveSetting)
 }
 
 func TestProducerSnapshotShowsUsedOffsets(t *testing.T) {
