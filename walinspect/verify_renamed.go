@@ -8,7 +8,9 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 // renameCommand looks for a missing .log file or partition directory under another name, and returns the command that
@@ -61,7 +63,8 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 				continue
 			}
 			// What left topics/ under the right name was not renamed, but replaced by an earlier repair.
-			if place == datadir.QuarantineDir && strings.HasPrefix(e.Name()+".", datadir.TopicsDir+"_"+name+".") {
+			if place == datadir.QuarantineDir && strings.HasPrefix(e.Name()+".", datadir.TopicsDir+"_"+name+".") &&
+				!t.hasInterruptedRebuild(ck.Partitions[i].Identity) {
 				continue
 			}
 			if id, err := logdir.ReadTopicID(t.fs, path); err == nil && id == ck.Partitions[i].ID {
@@ -70,4 +73,12 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 		}
 	}
 	return advice.Step{}
+}
+
+// hasInterruptedRebuild reports whether a rebuilt log has never taken the place of the directory that it replaces.
+func (t *Target) hasInterruptedRebuild(id logstate.Identity) bool {
+	name := rebuild.StagingName(id)
+	isInPlace, _ := vfs.Exists(t.fs, filepath.Join(t.Root, datadir.TopicsDir, name))
+	isMoved, _ := vfs.Exists(t.fs, filepath.Join(t.Root, datadir.QuarantineDir, datadir.TopicsDir+"_"+name))
+	return isInPlace || isMoved
 }

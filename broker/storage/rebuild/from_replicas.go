@@ -181,6 +181,11 @@ func (a *assembler) beginPass() (func(*salvage.Batch) error, error) {
 	return add, vfs.MkdirAll(a.env.FS, a.tempDir)
 }
 
+// StagingName returns the name that a rebuilt log has in topics/ while the old directory is moved away.
+func StagingName(id logstate.Identity) string {
+	return fmt.Sprintf("%x-%d.rebuilt", id.ID, id.Partition)
+}
+
 // install puts the new directory in the place of the old one.
 func (a *assembler) install() error {
 	st, fsys := &a.writer.State, a.env.FS
@@ -195,7 +200,7 @@ func (a *assembler) install() error {
 	deletesOld := len(oldEntries) == 1 || a.saveOnlyDamage() // one entry is tempDir
 	// A crash between the renames leaves the new log and perhaps the old one next to the partition's directory, and the
 	// next startup moves them to quarantine/. The partition is then still offline, and is repaired again.
-	stagingDir := filepath.Join(a.env.Dir, fmt.Sprintf("%x-%d.rebuilt", st.ID, st.Partition))
+	stagingDir := filepath.Join(a.env.Dir, StagingName(st.Identity))
 	replacedDir := filepath.Join(a.env.Dir, fmt.Sprintf("%x-%d.replaced", st.ID, st.Partition))
 	if err := errors.Join(vfs.RemoveAll(fsys, stagingDir), fsys.Rename(a.tempDir, stagingDir)); err != nil {
 		return err

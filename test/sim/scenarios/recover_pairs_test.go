@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -106,7 +107,11 @@ func TestQuarantinedCopyIsNoRenamedDirectory(t *testing.T) {
 		m := in.node(1)
 		_, err := datadir.Quarantine(m.Disk(), m.DataDir(), "topics/orders-0", "it was rebuilt", time.Now())
 		in.w.Must(err)
-		in.remove(m, "quarantine/topics_orders-0/*.log")
+		id, err := logdir.ReadTopicID(m.Disk(), m.DataDir()+"/topics/orders-1")
+		in.w.Must(err)
+		in.w.Must(m.Disk().Mkdir(fmt.Sprintf("%s/topics/%x-0.rebuilt", m.DataDir(), id))) // that rebuild has not ended
+		in.w.Must(checkContains(in.typeIn("doctor "+m.DataDir()).Stdout, "mv -n"))
+		in.remove(m, "topics/*.rebuilt", "quarantine/topics_orders-0/*.log")
 		in.w.Must(checkContains(in.recover(in.archiveFlag()), "Loss: nothing"))
 		in.checkRecords()
 	}, archiveSetting)
