@@ -92,10 +92,11 @@ func (s *Storage) WaitForWALSpace() error {
 // written.
 func (s *Storage) RunCheckpoints() {
 	lastTime, lastLSN := time.Now(), s.wal.Synced()
-	// A corrupt segment is freed even on an idle node, or `wal verify` would report it again after the next crash.
+	// A corrupt segment is freed at once, even on an idle node, or `wal verify` would report it after the next crash.
 	isCorrupt := func(f recovery.WALFinding) bool { return f.Verdict == finding.Corrupt }
 	if slices.ContainsFunc(s.report.Findings, isCorrupt) && s.report.IsRecoverable() {
 		lastLSN = 0
+		lastTime = time.Time{}
 	}
 	lastPeerLSNs := s.env.PeerPositions.SumLSNs()
 	var spaceChecked time.Time
