@@ -104,7 +104,8 @@ var topics = []topic{
 	{"single", [][]int32{{2}}, "chronik.archive.enable=false"},
 	{"pair", [][]int32{{1, 2}}, "min.insync.replicas=2"},
 	{"moved", [][]int32{{1}}, ""},
-	{"lossy", [][]int32{{3, 2}}, "min.insync.replicas=1"},
+	// An unclean leader would copy the lost marker from the archive.
+	{"lossy", [][]int32{{3, 2}}, "min.insync.replicas=1 chronik.archive.enable=false"},
 }
 
 // leaveTransactionOpen writes a record of a transaction to both replicas of lossy. killNode3 commits it.
