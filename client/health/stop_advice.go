@@ -138,8 +138,12 @@ func (q *stopQuestion) adviseTooFewReplicas(partitions []*partitionState) (steps
 	}
 	for _, topic := range topics[:min(len(topics), maxExplained)] {
 		if factors[topic] <= dependable {
+			file := "plan.json"
+			if len(steps) > 0 { // the command does not overwrite a plan
+				file = fmt.Sprintf("plan-%d.json", len(steps)+1)
+			}
 			steps = append(steps, advice.Command("partition reassign plan").Flag("--topic", topic).
-				Flag("--replicas", factors[topic]).Flag("--out", "plan.json").Because("add replicas to %s", topic))
+				Flag("--replicas", factors[topic]).Flag("--out", file).Because("add replicas to %s", topic))
 		}
 	}
 	accept := "accept the outage"

@@ -217,6 +217,16 @@ rejects writes: a-0 would have 1 of the 2 in-sync replicas that acks=all needs
 next: wait for node 3, which is 2.0 KiB behind: chronik cluster status --without 1 --wait 10m
 next: add replicas to audit: chronik partition reassign plan --topic audit --replicas 3 --out plan.json
 next: or accept the outage: chronik cluster status --without 1 --except audit`},
+		"two topics with a single replica": {3, 3, func(c *modelCluster) {
+			c.createTopic("a", 1, 1)
+			c.createTopic("b", 1, 1)
+		}, nil, `
+not safe to stop node 1: 2 partitions would go offline; the controller quorum keeps its majority (2 of 3 voters left)
+offline: a-0 has no other replica; the permanent loss of node 1 would lose up to 7 records
+offline: b-0 has no other replica; the permanent loss of node 1 would lose up to 7 records
+next: add replicas to a: chronik partition reassign plan --topic a --replicas 2 --out plan.json
+next: add replicas to b: chronik partition reassign plan --topic b --replicas 2 --out plan-2.json
+next: or accept the outage: chronik cluster status --without 1 --except a,b`},
 		"excepted": {3, 3, func(c *modelCluster) { c.createTopic("audit", 1, 1) },
 			func(q *stopQuestion) { q.except = []string{"audit"} }, `
 safe to stop node 1: only excepted topics would be affected; the controller quorum keeps its majority (2 of 3 voters left)
