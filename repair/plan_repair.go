@@ -41,7 +41,7 @@ func PlanRepair(d *Draft) error {
 	if d.IsKafka() {
 		return d.repairKafka()
 	}
-	if err := d.markRollbackOfMember(); err != nil {
+	if err := d.planRollback(); err != nil {
 		return err
 	}
 	damaged, err := d.findRefills()

@@ -91,7 +91,6 @@ func (d *Draft) findRefills() ([]*refilledLog, error) {
 		return nil, nil
 	}
 	defer d.FS.PauseReads()()
-	d.findRollback()
 	trial := *d
 	trial.FS = vfs.NewOverlay(d.FS)
 	trial.plan = &Plan{Verb: d.plan.Verb, DirectoryID: d.plan.DirectoryID}

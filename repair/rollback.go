@@ -10,35 +10,36 @@ import (
 	"chronik.dev/chronik/walinspect"
 )
 
-// findRollback sets d.rollback if the archive shows that the files of a single node have gone back in time. No log then
-// has a proven end, so the plan leaves all of them to a refill.
-func (d *Draft) findRollback() {
-	if d.archive == nil || d.membership().Member {
-		return
-	}
-	// The diagnosis and the count of a loss report a store that cannot be read.
-	d.rollback, _ = walinspect.FindRollback(d.FS, d.Dir, d.DirID, d.membership(), d.archive)
-	if d.rollback != nil {
-		d.AddSummary("the files have gone back in time: the archive has later records of %s",
-			humanize.Count(len(d.rollback.Logs), "partition"))
-		d.RequireAcceptLoss("any records that followed the end of the archive are lost")
-	}
-}
-
-// markRollbackOfMember does what a running member does when another node reveals its rollback, if the archive reveals
-// one: the partitions without other replicas wait until an operator has accepted the loss of their ends.
-func (d *Draft) markRollbackOfMember() error {
-	m := d.membership()
-	if d.archive == nil || !m.Member {
+// planRollback asks the archive whether the files have gone back in time. On a single node, it then sets d.rollback. No
+// log has a proven end in that case, so the plan leaves all of them to a refill.
+func (d *Draft) planRollback() error {
+	if d.archive == nil {
 		return nil
 	}
+	if s, _ := d.archive(); s == nil {
+		return nil // the diagnosis and the count of a loss report a store that cannot be read
+	}
 	resume := d.FS.PauseReads()
-	rollback, _ := walinspect.FindRollback(d.FS, d.Dir, d.DirID, m, d.archive) // as in findRollback
+	m := d.membership()
+	rollback, _ := walinspect.FindRollback(d.FS, d.Dir, d.DirID, m, d.archive)
 	resume()
 	if rollback == nil {
 		return nil
 	}
-	marks, only := datadir.ReadRefills(d.FS, d.Dir), rollback.OnlyReplicas
+	if m.Member {
+		return d.markRollbackOfMember(rollback.OnlyReplicas)
+	}
+	d.rollback = rollback
+	d.AddSummary("the files have gone back in time: the archive has later records of %s",
+		humanize.Count(len(rollback.Logs), "partition"))
+	d.RequireAcceptLoss("any records that followed the end of the archive are lost")
+	return nil
+}
+
+// markRollbackOfMember does what a running member does when another node reveals its rollback: the partitions without
+// other replicas wait until an operator has accepted the loss of their ends.
+func (d *Draft) markRollbackOfMember(only map[ident.TopicPartition]bool) error {
+	marks := datadir.ReadRefills(d.FS, d.Dir)
 	for id := range only {
 		entry := marks[id]
 		entry.Pending = cmp.Or(entry.Pending, &datadir.PendingRefill{})

@@ -37,7 +37,8 @@ type Rollback struct {
 	HasOldMetadata bool
 	// NewestIndex is the Raft index of the last creation of a partition that the metadata lacks, or 0.
 	NewestIndex uint64
-	// OnlyReplicas has the partitions that both the metadata and the archive assign to a member alone.
+	// OnlyReplicas has the partitions that both the metadata and the archive assign to a member alone. It is nil for a
+	// single node.
 	OnlyReplicas map[ident.TopicPartition]bool
 }
 
@@ -90,8 +91,7 @@ func FindRollback(
 	}
 	c := &archiveComparison{
 		Rollback: r, archive: a, image: image, states: states, sources: refill.NewSources(a, fsys, dir),
-		marks:      datadir.ReadRefills(fsys, dir),
-		isCompared: func(id ident.TopicPartition) bool { return !m.Member || only[id] },
+		marks: datadir.ReadRefills(fsys, dir),
 	}
 	if err := errors.Join(c.compareLogs(ctx, report), c.findNewPartitions(ctx)); err != nil || len(r.Logs) == 0 {
 		return nil, err
@@ -146,12 +146,15 @@ func mayHaveLostFrames(report *recovery.Report) bool {
 // archiveComparison holds the state of one call of FindRollback.
 type archiveComparison struct {
 	*Rollback
-	archive    *archive.Archive
-	image      *metadata.Image
-	states     map[ident.TopicPartition]logstate.State
-	sources    *refill.Sources
-	marks      datadir.Refills
-	isCompared func(ident.TopicPartition) bool
+	archive *archive.Archive
+	image   *metadata.Image
+	states  map[ident.TopicPartition]logstate.State
+	sources *refill.Sources
+	marks   datadir.Refills
+}
+
+func (c *archiveComparison) isCompared(id ident.TopicPartition) bool {
+	return c.OnlyReplicas == nil || c.OnlyReplicas[id]
 }
 
 // compareLogs adds the short logs among the partitions of the metadata, unless their damage is already known.
