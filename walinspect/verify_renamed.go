@@ -51,6 +51,7 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 		return advice.Step{}
 	}
 	partitionSuffix := name[strings.LastIndexByte(name, '-'):]
+	replaced := filepath.Join(t.Root, datadir.QuarantinePath(filepath.Join(datadir.TopicsDir, name)))
 	for _, place := range []string{datadir.TopicsDir, datadir.QuarantineDir} {
 		entries, err := t.fs.ReadDir(filepath.Join(t.Root, place))
 		if err != nil {
@@ -63,8 +64,7 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 				continue
 			}
 			// What left topics/ under the right name was not renamed, but replaced by an earlier repair.
-			if place == datadir.QuarantineDir && strings.HasPrefix(e.Name()+".", datadir.TopicsDir+"_"+name+".") &&
-				!t.hasInterruptedRebuild(ck.Partitions[i].Identity) {
+			if strings.HasPrefix(path+".", replaced+".") && !t.hasInterruptedRebuild(ck.Partitions[i].Identity) {
 				continue
 			}
 			if id, err := logdir.ReadTopicID(t.fs, path); err == nil && id == ck.Partitions[i].ID {
@@ -77,8 +77,8 @@ func (t *Target) renamePartitionCommand(missing string) advice.Step {
 
 // hasInterruptedRebuild reports whether a rebuilt log has never taken the place of the directory that it replaces.
 func (t *Target) hasInterruptedRebuild(id logstate.Identity) bool {
-	name := rebuild.StagingName(id)
-	isInPlace, _ := vfs.Exists(t.fs, filepath.Join(t.Root, datadir.TopicsDir, name))
-	isMoved, _ := vfs.Exists(t.fs, filepath.Join(t.Root, datadir.QuarantineDir, datadir.TopicsDir+"_"+name))
+	name := filepath.Join(datadir.TopicsDir, rebuild.StagingName(id))
+	isInPlace, _ := vfs.Exists(t.fs, filepath.Join(t.Root, name))
+	isMoved, _ := vfs.Exists(t.fs, filepath.Join(t.Root, datadir.QuarantinePath(name)))
 	return isInPlace || isMoved
 }

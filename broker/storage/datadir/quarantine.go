@@ -29,6 +29,10 @@ func Quarantine(fsys vfs.FS, dir, name, why string, now time.Time) (string, erro
 	return rel, nil
 }
 
+// QuarantinePath returns the place to which Quarantine moves a name the first time. Later ones get ".2" and so on. Both
+// paths are relative to the data directory.
+func QuarantinePath(name string) string { return filepath.Join(QuarantineDir, flattenPath(name)) }
+
 func quarantine(fsys vfs.FS, dir, name, why string, now time.Time) (string, error) {
 	if !filepath.IsLocal(name) {
 		return "", errors.New("not a name inside the data directory")
@@ -47,7 +51,7 @@ func quarantine(fsys vfs.FS, dir, name, why string, now time.Time) (string, erro
 		return "", err
 	}
 	for n := 1; ; n++ {
-		rel := filepath.Join(QuarantineDir, flattenPath(name))
+		rel := QuarantinePath(name)
 		if n > 1 {
 			rel = fmt.Sprintf("%s.%d", rel, n)
 		}
