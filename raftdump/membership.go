@@ -39,15 +39,7 @@ func (m *Membership) ListOnlyReplicas() (nodeID int32, only map[ident.TopicParti
 	if m.image == nil || !m.identified {
 		return -1, nil
 	}
-	only = map[ident.TopicPartition]bool{}
-	for _, t := range m.image.TopicsByID {
-		for index, p := range t.Partitions {
-			if len(p.Replicas) == 1 && p.Replicas[0] == m.node {
-				only[ident.TopicPartition{TopicID: t.ID, Partition: int32(index)}] = true
-			}
-		}
-	}
-	return m.node, only
+	return m.node, m.image.ListOnlyReplicas(m.node)
 }
 
 // Membership looks for evidence of other nodes in the metadata, the member marker file, chronik.peers in the node's
@@ -184,12 +176,8 @@ func (m *Membership) Unreplicated() (names []string) {
 	if m.image == nil {
 		return nil
 	}
-	for _, t := range m.image.TopicsByID {
-		for i := range t.Partitions {
-			if slices.Equal(t.Partitions[i].Replicas, []int32{m.node}) {
-				names = append(names, logstate.DirName(t.Name, int32(i)))
-			}
-		}
+	for id := range m.image.ListOnlyReplicas(m.node) {
+		names = append(names, logstate.DirName(m.image.TopicsByID[id.TopicID].Name, id.Partition))
 	}
 	slices.Sort(names)
 	return names

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // CordonKey is the dynamic broker setting that keeps new replicas off a broker (KIP-1066).
@@ -59,6 +60,19 @@ func (im *Image) CheckNotCordoned(nodes ...int32) error {
 			"again: chronik config unset broker %[1]d %s", nodes[i], CordonKey)
 	}
 	return nil
+}
+
+// ListOnlyReplicas returns the partitions that are assigned to a node alone, including those of hidden topics.
+func (im *Image) ListOnlyReplicas(node int32) map[ident.TopicPartition]bool {
+	only := map[ident.TopicPartition]bool{}
+	for _, t := range im.TopicsByID {
+		for index := range t.Partitions {
+			if slices.Equal(t.Partitions[index].Replicas, []int32{node}) {
+				only[ident.TopicPartition{TopicID: t.ID, Partition: int32(index)}] = true
+			}
+		}
+	}
+	return only
 }
 
 // UsableBrokers returns the number of brokers that are neither fenced nor cordoned.

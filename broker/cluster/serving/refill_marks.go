@@ -103,12 +103,8 @@ func (m *RefillMarks) MarkPossibleLosses(isRolledBack, hasLostFrames bool) {
 // read beyond their ends, and only a plan skips those offsets.
 func (m *RefillMarks) MarkOnlyReplicas() {
 	defer m.Store()
-	for _, t := range m.meta.Image().TopicsByID {
-		for index, p := range t.Partitions {
-			if len(p.Replicas) == 1 && p.Replicas[0] == m.NodeID {
-				m.MarkEndUnknown(ident.TopicPartition{TopicID: t.ID, Partition: int32(index)})
-			}
-		}
+	for id := range m.meta.Image().ListOnlyReplicas(m.NodeID) {
+		m.MarkEndUnknown(id)
 	}
 }
 
