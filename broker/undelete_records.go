@@ -17,7 +17,6 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -28,8 +27,7 @@ const maxSurveys = 8
 
 // checkUndeletable returns an error if a topic cannot get deleted records back.
 func (b *Broker) checkUndeletable(t *metadata.Topic) error {
-	restoreStep := advice.Command("topic restore", t.Name).Flag("--as", t.Name+".restored").Flag("--at", "TIME").
-		Because("to get a copy from before the deletion")
+	restoreStep := operation.RestoreBeside(t.Name, "TIME").Because("to get a copy from before the deletion")
 	switch settings := b.Config().Topic(t.Configs); {
 	case b.archiver == nil:
 		return node.Errorf(kerr.PolicyViolation, "deleted records come back from the archive, and node %d has none: "+

@@ -134,7 +134,7 @@ func (p *Plan) addRanges(scope advice.Scope, ranges []operation.DeletedRange, pa
 	if len(older) > 0 {
 		p.note("only earlier points have older records of %s; to get a copy from before their deletion, run %s",
 			namePartitions(older),
-			scope.Command("topic restore", p.Topic).Flag("--as", p.Topic+".restored").Flag("--at", "TIME").Quoted())
+			operation.RestoreBeside(p.Topic, "TIME").In(scope).Quoted())
 	}
 	if len(damaged) > 0 {
 		p.note("the archive of %s is damaged, and only the records after the damage can come back",

@@ -1,5 +1,7 @@
 package operation
 
+import "chronik.dev/chronik/internal/advice"
+
 // The names of the operations of `topic restore`, with their arguments and results. A restore creates a hidden topic,
 // whose replicas fill themselves. The client waits for that and then reveals the topic.
 const (
@@ -58,4 +60,9 @@ type FillProgress struct {
 	WaitingFor []int32 `json:"waiting_for"`       // the nodes that have not filled their replicas
 	Done       int64   `json:"done"`              // bytes on this node
 	Total      int64   `json:"total"`
+}
+
+// RestoreBeside returns the command that restores a point of a topic under another name.
+func RestoreBeside[T string | uint64](topic string, at T) advice.Step {
+	return advice.Command("topic restore", topic).Flag("--as", topic+".restored").Flag("--at", at)
 }

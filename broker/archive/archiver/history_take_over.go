@@ -39,6 +39,19 @@ type historyTakeOver struct {
 	abandoned []*archivepb.Position
 }
 
+// loadOwnCatalog sets t.own, unless it is set already.
+func (t *historyTakeOver) loadOwnCatalog(ctx context.Context) (err error) {
+	if t.own != nil {
+		return nil
+	}
+	t.own, err = archive.LoadCatalog(ctx, t.newest.Store, headOf(t.image.Archive))
+	if archive.IsDamage(err) {
+		t.own = archive.NewCatalog()
+		return nil
+	}
+	return err
+}
+
 // planHistories plans the take-over of the histories in an archive. all has the positions of the cluster.
 func (w *writer) planHistories(
 	ctx context.Context, a *archive.Archive, image *metadata.Image, all positions,
@@ -69,10 +82,7 @@ func (w *writer) planHistories(
 	if len(ids) == 0 {
 		return t, nil
 	}
-	t.own, err = archive.LoadCatalog(ctx, a.Store, headOf(t.image.Archive))
-	if archive.IsDamage(err) {
-		t.own = archive.NewCatalog()
-	} else if err != nil {
+	if err := t.loadOwnCatalog(ctx); err != nil {
 		return nil, err
 	}
 	for id := range ids {

@@ -226,7 +226,7 @@ func (w *writer) takeOver(ctx context.Context, stop *StopError, r *archiverpb.Ta
 	// A recovery has compared the logs with the archive, and has stated its own loss.
 	if r.AcceptLoss != KeepLostHistory {
 		result.LastPoint = a.Summary().Newest.Number
-		if result.Newer, err = findNewer(ctx, a, image); err != nil {
+		if result.Newer, err = histories.findNewer(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/api/condition"
+	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -77,7 +78,7 @@ func (w *writer) reportRetired(retired []archive.Retired) {
 		name := logstate.DirName(t.Name, r.ID.Partition)
 		next := condition.ArchiveStatusStep
 		if !t.Internal && t.Hidden == nil {
-			next = restoreBeside(t.Name, r.LastPoint)
+			next = operation.RestoreBeside(t.Name, r.LastPoint)
 		}
 		w.Incident(partition.Incident{
 			Class: "archive-retired", Partition: name, Next: next.Line(),

@@ -6,32 +6,28 @@ import (
 	"fmt"
 	"slices"
 
+	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver/archiverpb"
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/partition"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
 // If all nodes go back in time, only the archive knows of the later records. The cluster may have used their offsets
 // and leader epochs again, so neither proves that it has them.
 
-// findNewer returns what an archive has gained since the head that the metadata records.
-func findNewer(ctx context.Context, a *archive.Archive, image *metadata.Image) ([]*archiverpb.NewerRange, error) {
-	head, _, _ := archive.ParseManifestName(image.Archive.Head)
-	if a.ClusterID() != image.ClusterID || a.Number() <= head {
+// findNewer returns what the archive has gained since the head that the metadata records.
+func (t *historyTakeOver) findNewer(ctx context.Context) ([]*archiverpb.NewerRange, error) {
+	head, _, _ := archive.ParseManifestName(t.image.Archive.Head)
+	if t.newest.ClusterID() != t.image.ClusterID || t.newest.Number() <= head {
 		return nil, nil
 	}
-	own, err := archive.LoadCatalog(ctx, a.Store, headOf(image.Archive))
-	if archive.IsDamage(err) {
-		own = archive.NewCatalog()
-	} else if err != nil {
+	if err := t.loadOwnCatalog(ctx); err != nil {
 		return nil, err
 	}
-	return listNewer(ctx, a, own.Positions())
+	return listNewer(ctx, t.newest, t.own.Positions())
 }
 
 // listNewer returns the offsets of clients' topics that the newest point has after some earlier positions.
@@ -68,15 +64,11 @@ func (w *writer) reportNewer(newer []*archiverpb.NewerRange, lastPoint uint64) {
 	for _, r := range newer {
 		name := logstate.DirName(r.Topic, r.Key.ID().Partition)
 		w.Incident(partition.Incident{
-			Class: "archive-retired", Partition: name, Next: restoreBeside(r.Topic, lastPoint).Line(),
+			Class: "archive-retired", Partition: name, Next: operation.RestoreBeside(r.Topic, lastPoint).Line(),
 			Message: fmt.Sprintf("the offsets %d to %d of %s were archived after the last manifest that this cluster "+
 				"knows; if it has gone back in time, no point after %d has them", r.First, r.End-1, name, lastPoint),
 		})
 	}
-}
-
-func restoreBeside(topic string, point uint64) advice.Step {
-	return advice.Command("topic restore", topic).Flag("--as", topic+".restored").Flag("--at", point)
 }
 
 // reportUnknownTopics reports the topics that an uncommitted manifest has added, and that the cluster does not know. It

@@ -120,7 +120,7 @@ func writeNewer(w io.Writer, r operation.TakeOverResult, scope advice.Scope) {
 	if len(all) > maxListedLosses {
 		fmt.Fprintf(w, "  and %d more ranges\n", len(all)-maxListedLosses)
 	}
-	restore := scope.Command("topic restore", all[0].Topic).Flag("--as", all[0].Topic+".restored")
+	restore := operation.RestoreBeside(all[0].Topic, r.LastPoint).In(scope)
 	fmt.Fprintf(w, "After a rollback, new records get their offsets. Point %d keeps them until it leaves the window:\n"+
-		"  %s\n", r.LastPoint, restore.Flag("--at", r.LastPoint).Line())
+		"  %s\n", r.LastPoint, restore.Line())
 }
