@@ -5,6 +5,7 @@ import (
 
 	"chronik.dev/chronik/broker/api/stats"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/walinspect/doctor"
 )
 
 // Choice holds the decisions that only an operator can make.
@@ -39,8 +40,8 @@ type Plan struct {
 	AwaitsStart bool `json:"awaits_start,omitempty"`
 	// IsBehindArchive means that the nodes need no repair, but that the archive is newer than their metadata.
 	IsBehindArchive bool `json:"behind_archive,omitempty"`
-	// HasNodeBehindArchive means that the archive has later records than the files of a stopped node.
-	HasNodeBehindArchive bool `json:"-"`
+	// NodesBehindArchive has the diagnoses of the stopped nodes whose files lack later records of the archive.
+	NodesBehindArchive []doctor.Diagnosis `json:"-"`
 	// ArchiveNote is the note which says why the archive could not be compared with the nodes, or "".
 	ArchiveNote string `json:"-"`
 }

@@ -147,15 +147,6 @@ func (p *planner) hasPlanForArchive(ctx context.Context) bool {
 	return w == nil || len(w.Nodes) > 1 || len(p.subjects) == 1 || w.ArchiveManifest > 0 || w.WithoutArchive
 }
 
-// hasWholeClusterGoneBack is warnOfNewerArchive for a plan that repairs a member which is behind the archive. If the
-// other nodes have gone back too, that plan would count only the partitions with one replica.
-func (p *planner) hasWholeClusterGoneBack(ctx context.Context) bool {
-	if len(p.subjects) > 1 && !p.losesMetadata && p.HasNodeBehindArchive {
-		p.warnOfNewerArchive(ctx)
-	}
-	return p.IsBehindArchive
-}
-
 func (p *planner) chooseArchiveReader() *subject {
 	i := slices.IndexFunc(p.subjects, func(s *subject) bool {
 		return s.hasReplicas() && !s.startsEmpty() && !s.isOutdated

@@ -363,7 +363,7 @@ func (p *planner) addUnreadCopies() {
 			case p.recovery != nil || slices.Contains(p.choice.Lost, id) || s.findHolding(id) != nil:
 			case n == nil:
 				silent[id] = true
-			case n.startsEmpty() || s.layout.Leader < 0:
+			case n.startsEmpty() || (s.layout.Leader < 0 && !slices.Contains(s.layout.Joining, id)):
 				emptied[id] = true
 			}
 		}

@@ -143,7 +143,9 @@ func (p *planner) run(ctx context.Context) error {
 		row := s.Row
 		if s.first != nil && s.State != stats.StateServing {
 			describeFiles(&row, s.first)
-			p.HasNodeBehindArchive = p.HasNodeBehindArchive || s.first.Local.HasProblem("behind-archive")
+			if s.first.Local.HasProblem("behind-archive") {
+				p.NodesBehindArchive = append(p.NodesBehindArchive, s.first.Local.Diagnosis)
+			}
 		}
 		if s.first != nil && s.first.Unverified > 0 {
 			p.note("The logs of %s (%s) were not verified; it scrubs them when it starts.", s,
@@ -162,7 +164,11 @@ func (p *planner) run(ctx context.Context) error {
 	if err := p.findLoss(ctx); err != nil || p.IsBlocked {
 		return err
 	}
-	if p.hasWholeClusterGoneBack(ctx) {
+	// If the other nodes have gone back too, a plan for one member would count only the partitions with one replica.
+	if len(p.subjects) > 1 && !p.losesMetadata && len(p.NodesBehindArchive) > 0 {
+		p.warnOfNewerArchive(ctx)
+	}
+	if p.IsBehindArchive {
 		p.Loss = inventory.Sum(nil)
 		return nil
 	}

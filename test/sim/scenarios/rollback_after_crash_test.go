@@ -3,9 +3,12 @@ package scenarios
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
@@ -65,6 +68,7 @@ func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
 				if diagnosis.Code != 3 {
 					in.w.Errorf("doctor exits with %d, want 3", diagnosis.Code)
 				}
+				in.w.Must(checkContains(diagnosis.Stdout, "corrupt", "behind-archive"))
 				in.w.Must(checkContains(diagnosis.Stdout, "gone back in time", "next: "+line))
 				text, apply := in.plan(line)
 				in.w.Must(checkContains(text, "gone back in time", "--accept-loss unknown"))
@@ -104,6 +108,26 @@ func TestRestoredMemberOfPartitionThatGainedReplicas(t *testing.T) {
 		in.crashAndRestore(old[:1])
 		in.w.Must(in.typeIn("doctor " + in.node(1).DataDir() + in.archiveFlag()).Err())
 	}, archiveSetting, rareCheckpoints)
+}
+
+func TestJoiningReplicaHasNoOldVolume(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		_, partition := in.outdateOnlyReplica()
+		in.w.Kill(in.node(1))
+		time.Sleep(20 * time.Second)
+		index, err := strconv.Atoi(partition)
+		in.w.Must(err)
+		client := in.Client()
+		defer client.Close()
+		move := kadm.AlterPartitionAssignmentsReq{"solo": {int32(index): {2}}}
+		_, err = kadm.NewClient(client).AlterPartitionAssignments(in.w.Context(), move)
+		in.w.Must(err)
+		text, _ := in.plan(in.recoverLine() + " --lost 1")
+		in.w.Must(checkContains(text, "unclean election in 1 partition"))
+		if strings.Contains(text, "the old data") {
+			in.w.Errorf("the plan asks for the volume of a node that has never had the partition:\n%s", text)
+		}
+	})
 }
 
 func TestRepairOfMemberKeepsWarningOfNewerArchive(t *testing.T) {

@@ -108,15 +108,25 @@ func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdocto
 	if r.isFast {
 		return loss
 	}
-	switch p, err := r.plan(ctx, d.ListDirectories()); {
-	case err != nil:
+	p, err := r.plan(ctx, d.ListDirectories())
+	if err != nil {
 		d.Notes = append(d.Notes, "The archive could not be compared with the nodes: "+err.Error())
+		return loss
+	}
+	for _, behind := range p.NodesBehindArchive {
+		for _, n := range d.Nodes {
+			if n.Target == behind.Target {
+				n.Diagnosis = behind
+			}
+		}
+	}
+	switch {
 	case p.IsBehindArchive:
 		d.Verdict = finding.Corrupt
 		d.Diagnosis = p.Diagnosis
 		d.Notes = []string{}
 		d.Next = []advice.Step{advice.Text(p.Next[0])}
-	case p.HasNodeBehindArchive:
+	case len(p.NodesBehindArchive) > 0:
 		d.Verdict = finding.Corrupt
 		d.Diagnosis = p.Diagnosis
 		d.Notes = []string{}
