@@ -186,7 +186,13 @@ func (p *planner) planElections() {
 	}
 	// A node that the plan repairs may turn out to lack the records for which a partition waits.
 	isRepaired := func(id int32) bool { return p.find(id) != nil && len(p.find(id).steps) > 0 }
-	p.tally.addNames(classifyStalls(p.serving(), func(id int32) bool { return isGone(id) || isRepaired(id) }).due...)
+	afterRepairs := classifyStalls(p.serving(), func(id int32) bool { return isGone(id) || isRepaired(id) })
+	p.tally.addNames(afterRepairs.due...)
+	// Such a node is also the candidate for a partition that no running node has.
+	p.tally.addNames(where(afterRepairs.homeless, func(tp ident.PartitionName) bool {
+		_, staysHomeless := slices.BinarySearchFunc(stalls.homeless, tp, ident.PartitionName.Compare)
+		return !staysHomeless
+	})...)
 	if len(awaited) == 0 {
 		return
 	}
