@@ -334,16 +334,22 @@ func (p *planner) noteAssessment(a *quorum.Assessment) {
 }
 
 // addIncomplete adds the partitions of which no in-sync replica is known to be complete. The repair of a partition's
-// only replica states the loss more exactly, unless the replica has gone back in time.
+// only replica states the loss more exactly, unless the replica has gone back in time or has left the ISR.
 func (p *planner) addIncomplete(incomplete map[ident.PartitionName][]int32) {
 	for tp, replicas := range incomplete {
-		if len(replicas) != 1 || !slices.ContainsFunc(p.subjects, func(s *subject) bool {
+		if len(replicas) != 1 || p.hasEmptyISR(tp) || !slices.ContainsFunc(p.subjects, func(s *subject) bool {
 			return s.id() == replicas[0] && s.has(stepRepair) && !s.isRolledBack &&
 				!slices.Contains(s.latest.Local.RolledBack, tp.String())
 		}) {
 			p.tally.addNames(tp)
 		}
 	}
+}
+
+// hasEmptyISR reports whether the disk of a partition's last in-sync replica has been replaced.
+func (p *planner) hasEmptyISR(tp ident.PartitionName) bool {
+	t := p.image.StoredTopic(tp.Topic)
+	return t != nil && int(tp.Partition) < len(t.Partitions) && len(t.Partitions[tp.Partition].ISR) == 0
 }
 
 // setAside adds the step that sets a node's files aside, unless it has none.

@@ -237,18 +237,28 @@ func TestSegmentDeletedWhileRunning(t *testing.T) {
 // The node of a partition that already waits for an operator needs a repair of its own.
 func TestRepairOfNodeWithOnlyReplica(t *testing.T) {
 	t.Parallel()
-	for past, want := range map[string]string{"intact": "Loss: nothing", "replaced": "All records are lost in solo-"} {
-		t.Run(past, func(t *testing.T) {
+	for name, c := range map[string]struct{ wasReplaced, losesQuorum bool }{
+		"intact":                  {},
+		"replaced":                {wasReplaced: true},
+		"intact without quorum":   {losesQuorum: true},
+		"replaced without quorum": {wasReplaced: true, losesQuorum: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			runIncident(t, func(in *incident) {
 				in.MustRun("topic create solo -p 3 -r 1")
 				in.produce("solo", 6)
-				if past == "replaced" {
+				want := "Loss: nothing"
+				if c.wasReplaced {
+					want = "All records are lost in solo-"
 					in.crash()
 					in.remove(in.node(1), "*")
 					in.restart()
 				}
 				in.crash()
 				in.remove(in.node(1), "identity.*")
+				if c.losesQuorum {
+					in.remove(in.node(2), "identity.*")
+				}
 				in.restart()
 				in.w.Must(checkContains(in.recover(""), want))
 				in.AwaitHealthy()
