@@ -156,7 +156,7 @@ func (tr *Trash) Round(now time.Time) error {
 			expired = append(expired, PurgeCommand(t))
 		case mayDelete && partitions > limit:
 			err = tr.PurgeEarly(ctx, t, fmt.Sprintf("the trash holds at most %d partitions", limit))
-		case mayDelete && HasLostPartition(image, t):
+		case mayDelete && HasLostPartition(image, t) && (age >= t.Hidden.KeepMS || !awaitsReplacement(image, t)):
 			err = tr.PurgeEarly(ctx, t, LostPartitionReason)
 		default:
 			if age-t.Hidden.AgeMS >= trashAgeStep.Milliseconds() {
@@ -290,6 +290,14 @@ func HasLostPartition(image *metadata.Image, t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
 		return !slices.ContainsFunc(p.Replicas, func(node int32) bool { return image.Brokers[node] != nil })
 	})
+}
+
+// awaitsReplacement reports whether a recovery may have removed a node with a replica of a topic. Unlike `cluster
+// remove-node`, its plan announces no purge, and counts the records that the other nodes and the archive have as kept.
+func awaitsReplacement(image *metadata.Image, t *metadata.Topic) bool {
+	isAwaited := func(node int32) bool { return image.Brokers[node] == nil && hasReplicaOn(t, node) }
+	// The metadata lists only the nodes of the last recovery.
+	return image.Recovery != nil && (image.Recovery.Epoch > 1 || slices.ContainsFunc(image.Recovery.Dead, isAwaited))
 }
 
 func hasReplicaOn(t *metadata.Topic, node int32) bool {

@@ -115,9 +115,9 @@ func loseTwoHardStates(in *incident) {
 }
 
 // runIncident runs a test on three nodes that stay reachable if they cannot start.
-func runIncident(t *testing.T, test func(in *incident)) {
+func runIncident(t *testing.T, test func(in *incident), settings ...string) {
 	t.Parallel()
-	clitest.Run(t, 1, func(w *world.World) { test(newIncident(w, 3, waitSetting)) })
+	clitest.Run(t, 1, func(w *world.World) { test(newIncident(w, 3, append(settings, waitSetting)...)) })
 }
 
 func TestRecoverInTwoCommands(t *testing.T) {
