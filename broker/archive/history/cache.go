@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,9 @@ const (
 	// use only a part, so that a new consumer finds room.
 	cacheBytes     = 48 << 20
 	readAheadBytes = 32 << 20
+	// readAheadPerCore limits reading ahead, in bytes per second. Downloads that keep all cores busy, or that arrive in
+	// bursts, delay the fetches of other consumers.
+	readAheadPerCore = 250 << 20
 	// entryOverhead is what an entry costs beside its content.
 	entryOverhead = 4 << 10
 	maxDownloads  = 64
@@ -74,6 +78,7 @@ type entry struct {
 	isAllocated bool
 
 	began, ended, used time.Time
+	delay              time.Duration // before the request; see paceLocked
 	// isWanted means that a consumer has yet to get all of the content, or the error.
 	isWanted   bool
 	wasAwaited bool // a consumer asked for it before it had arrived
@@ -93,13 +98,14 @@ type cache struct {
 	ctx     context.Context
 	workers sync.WaitGroup
 
-	mu      sync.Mutex
-	entries map[cacheKey]*entry
-	order   list.List // of the entries that have begun, least recently used first
-	queue   []*entry  // wait for room
-	bytes   int64
-	running int
-	spare   [][]byte
+	mu            sync.Mutex
+	entries       map[cacheKey]*entry
+	order         list.List // of the entries that have begun, least recently used first
+	queue         []*entry  // wait for room
+	bytes         int64
+	running       int
+	spare         [][]byte
+	nextReadAhead time.Time
 }
 
 // get returns the content of a download, or begins it. isReady is false while it runs.
@@ -145,9 +151,21 @@ func (c *cache) prefetch(d download) (_ content, hasRoom bool) {
 	if len(c.queue) > 0 || c.running >= maxDownloads/2 || c.pinnedBytesLocked()+d.memory() > readAheadBytes {
 		return content{}, false
 	}
-	c.enqueueLocked(d)
+	e := c.enqueueLocked(d)
+	if d.key.offset != tableOffset {
+		e.delay = c.paceLocked(d.size)
+	}
 	c.startQueuedLocked()
 	return content{}, true
+}
+
+// paceLocked returns how long a block must wait, so that the blocks that are read ahead arrive evenly.
+func (c *cache) paceLocked(size int64) time.Duration {
+	now := time.Now()
+	delay := max(0, c.nextReadAhead.Sub(now))
+	share := time.Duration(size) * time.Second / readAheadPerCore / time.Duration(runtime.GOMAXPROCS(0))
+	c.nextReadAhead = now.Add(delay + share)
+	return delay
 }
 
 // finish notes that a consumer has read a block to its end, so that it may be evicted. It reports whether a
@@ -226,6 +244,7 @@ func (c *cache) removeLocked(e *entry) {
 }
 
 func (c *cache) load(e *entry) {
+	time.Sleep(e.delay) // readAheadBytes keeps it short
 	ctx, cancel := context.WithTimeout(c.ctx, downloadTimeout)
 	defer cancel()
 	result, err := e.run(store.WithAllocator(ctx, e.allocate))

@@ -123,3 +123,20 @@ func TestBurstsOfDownloadsReuseMemory(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyReadingAheadIsPaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cache{ctx: t.Context(), entries: map[cacheKey]*entry{}}
+		for i := range byte(3) {
+			c.prefetch(numberedBlock(i))
+		}
+		_, _, _ = c.get(numberedBlock(9))
+		c.workers.Wait()
+		ended := func(i byte) time.Time { return c.entries[numberedBlock(i).key].ended }
+		gap := ended(1).Sub(ended(0))
+		if gap <= 0 || ended(2).Sub(ended(1)) != gap || !ended(9).Equal(ended(0)) {
+			t.Errorf("the blocks arrive at %v, %v and %v, and the demanded one at %v", ended(0), ended(1), ended(2),
+				ended(9))
+		}
+	})
+}
