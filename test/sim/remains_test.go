@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
+	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/ident"
@@ -53,19 +54,19 @@ func (all remains) addWitness(topicID [16]byte, partition int32, highWatermark i
 }
 
 // readDisk adds the partition logs, the WAL and the high watermarks of a stopped node, and Kafka's logs beside them.
-func (s *simulation) readDisk(all remains, m *world.Machine) {
+func (d *disaster) readDisk(all remains, m *world.Machine) {
 	disk, root := m.Disk(), ownDir(m)
 	for _, name := range disk.Files() {
 		name = path.Join("/", name)
 		dir := path.Dir(name)
 		isInService := path.Dir(dir) == path.Join(root, datadir.TopicsDir) || path.Dir(dir) == m.DataDir()
-		_, partition, isPartition := logstate.SplitDirName(path.Base(dir))
+		topic, partition, isPartition := logstate.SplitDirName(path.Base(dir))
 		if !isInService || !isPartition || path.Ext(name) != ".log" || strings.HasPrefix(path.Base(dir), "__") {
 			continue
 		}
-		if topicID, err := logdir.ReadTopicID(disk, dir); err == nil {
+		if topicID, isKnown := d.identifyDir(m, dir, topic); isKnown {
 			content, err := disk.Bytes(name)
-			s.Must(err)
+			d.Must(err)
 			all.addBatches(topicID, partition, content, name)
 		}
 	}
@@ -105,6 +106,16 @@ func (s *simulation) readDisk(all remains, m *world.Machine) {
 		}
 		return nil
 	})
+}
+
+// identifyDir returns the topic ID of a partition directory. A power loss may have left the file with that ID empty.
+// Only the node's metadata then identifies the directory.
+func (d *disaster) identifyDir(m *world.Machine, dir, topic string) (id [16]byte, isKnown bool) {
+	if content, err := m.Disk().Bytes(path.Join(dir, segment.MetaFileName)); err == nil && len(content) == 0 {
+		return d.layout[topic].ID, !d.hasLost(m, "raft")
+	}
+	id, err := logdir.ReadTopicID(m.Disk(), dir)
+	return id, err == nil
 }
 
 // openArchive reads the newest catalog, whatever the state of the store. It returns nil if there is none.

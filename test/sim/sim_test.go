@@ -195,3 +195,18 @@ func TestMirrorStopCopiesOffsets(t *testing.T) {
 		}
 	})
 }
+
+// TestLeaderlessSeeds damages a cluster in which a replaced disk has already left a partition without a leader. Its
+// topic is in the trash, so no operator has had to act.
+func TestLeaderlessSeeds(t *testing.T) {
+	forEachSeed(t, func(s *simulation) {
+		s.step(s.expand("cluster 3 archive| quiet"))
+		s.do("create")
+		s.step(s.expand("create NEW-TOPIC 3 delete|compact"))
+		s.runScript("produce t1\nproduce t2\nreassign t2 1")
+		s.doSome("transact t1 t2", "consume t2 NEW-GROUP classic|consumer|share")
+		s.runScript("wait 10s\ndelete t2 trash")
+		s.step(s.expand("wipe NODE"))
+		s.do("disaster")
+	})
+}
