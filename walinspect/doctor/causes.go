@@ -424,7 +424,7 @@ var causes = []cause{
 	{
 		code:      "unknown-file",
 		matches:   finding.HasCode(finding.UnknownFile),
-		diagnosis: "The directory contains a file that does not belong to chronik (%s). Nothing depends on it.",
+		diagnosis: "The directory contains a file that does not belong to chronik (%s). The node does not use it.",
 		remedy:    StartNode,
 	},
 	{

@@ -71,7 +71,8 @@ type Problem struct {
 	first            finding.Finding
 	lost, files      map[string]bool
 	part             dirPart // the part of the directory that other nodes can repair
-	lacksRefill      bool    // at least one of the findings is outside the partitions that the node refills
+	hasRefill        bool    // at least one of the findings is in a partition that the node refills
+	lacksRefill      bool    // at least one is neither there, nor in a partition that other nodes repair
 	needsLocalRepair bool    // other nodes cannot repair at least one of the findings
 }
 
@@ -104,8 +105,13 @@ func VerifyAndDiagnose(
 		if problems[i] == nil {
 			problems[i] = newProblem(&causes[i], f)
 		}
-		problems[i].add(f, t.partRepairableByPeers(&causes[i], f))
-		problems[i].lacksRefill = problems[i].lacksRefill || !isInPartitionDir(f, refilled)
+		part := t.partRepairableByPeers(&causes[i], f)
+		problems[i].add(f, part)
+		if isInPartitionDir(f, refilled) {
+			problems[i].hasRefill = true
+		} else if part != partitionPart {
+			problems[i].lacksRefill = true
+		}
 		d.Findings++
 		d.Verdict = d.Verdict.MoreSevere(f.Verdict)
 		d.noteDoubt(&causes[i], f)

@@ -131,7 +131,7 @@ func (t target) lacksClusterID(p *Problem) bool {
 
 // isRefilled reports whether an applied plan has left the problem to the node, which copies the records when it runs.
 func (p *Problem) isRefilled() bool {
-	return p.Findings > 0 && !p.lacksRefill && p.cause.remedy.IsRecovery()
+	return p.hasRefill && !p.lacksRefill && p.cause.remedy.IsRecovery()
 }
 
 // listMarked returns the sorted directory names of the partitions that have a mark in datadir.RefillFile.

@@ -266,3 +266,25 @@ func TestRepairOfNodeWithOnlyReplica(t *testing.T) {
 		})
 	}
 }
+
+// The archive refills one partition, and the other nodes repair the same damage in another.
+func TestRefillBesideDamagedFollower(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.MustRun("topic create solo -p 3 -r 1")
+		in.produce("solo", 6)
+		in.recycleWALs()
+		in.Start()
+		in.AwaitHealthy()
+		in.produce("orders", 6)
+		in.produce("solo", 6)
+		in.crash()
+		in.remove(in.node(1), "topics/solo-*", "topics/orders-0")
+		target := in.node(1).DataDir() + in.archiveFlag()
+		in.w.Must(checkContains(in.typeIn("repair plan --apply "+target).Stdout, "orders-0 is left to the node",
+			"from the archive when it starts"))
+		in.w.Must(checkContains(in.typeIn("doctor "+target).Stdout, "next: chronik serve"))
+		in.Start()
+		in.AwaitHealthy()
+		in.checkRecords()
+	}, archiveSetting)
+}
