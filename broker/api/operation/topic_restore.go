@@ -64,5 +64,7 @@ type FillProgress struct {
 
 // RestoreBeside returns the command that restores a point of a topic under another name.
 func RestoreBeside[T string | uint64](topic string, at T) advice.Step {
-	return advice.Command("topic restore", topic).Flag("--as", topic+".restored").Flag("--at", at)
+	const suffix, maxTopicName = ".restored", 249
+	other := topic[:min(len(topic), maxTopicName-len(suffix))] + suffix
+	return advice.Command("topic restore", topic).Flag("--as", other).Flag("--at", at)
 }

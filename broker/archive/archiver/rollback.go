@@ -39,9 +39,14 @@ func listNewer(ctx context.Context, a *archive.Archive, known positions) (all []
 		return nil, err
 	}
 	for _, t := range newest.GetTopics() {
-		if t.Internal || t.Hidden != nil || len(t.Id) != 16 {
+		if t.Internal || len(t.Id) != 16 {
 			continue
 		}
+		// A rollback may have brought a deleted topic back.
+		if t.Hidden != nil && known[ident.TopicPartition{TopicID: [16]byte(t.Id)}] == nil {
+			continue
+		}
+		name := cmp.Or(t.Hidden.GetName(), t.Name)
 		for index := range int32(len(t.Partitions)) {
 			id := ident.TopicPartition{TopicID: [16]byte(t.Id), Partition: index}
 			at := a.Position(id)
@@ -50,7 +55,7 @@ func listNewer(ctx context.Context, a *archive.Archive, known positions) (all []
 				first = h.Start
 			}
 			if first = max(first, known[id].GetEnd()); first < at.GetEnd() {
-				r := &archiverpb.NewerRange{Key: archivepb.NewKey(id), Topic: t.Name, First: first, End: at.End}
+				r := &archiverpb.NewerRange{Key: archivepb.NewKey(id), Topic: name, First: first, End: at.End}
 				all = append(all, r)
 			}
 		}
