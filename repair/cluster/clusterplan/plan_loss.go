@@ -130,7 +130,11 @@ func (p *planner) addLossOfRecovery(r *quorum.Recovery) {
 		p.note("The Raft logs prove that no committed metadata is lost.")
 	} else {
 		p.losesMetadata = true
-		p.tally.rest.AddOther(finding.LossUnknown, describeMetadataLoss(loss))
+		text := describeMetadataLoss(loss)
+		if r.MayLackPartitions && !loss.All {
+			text += ", and a partition that no remaining file identifies is gone"
+		}
+		p.tally.rest.AddOther(finding.LossUnknown, text)
 	}
 	for _, line := range r.OtherCaveats() {
 		p.note("%s.", strings.ToUpper(line[:1])+line[1:])

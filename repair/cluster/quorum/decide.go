@@ -52,6 +52,9 @@ type Recovery struct {
 	LastKnown  uint64 `json:"last_known_index,omitempty"` // the last index of the most up-to-date log
 	// MetadataLoss is nil if the survivors prove that the metadata has every committed change.
 	MetadataLoss *raftdump.MetadataLoss `json:"metadata_loss,omitempty"`
+
+	// MayLackPartitions means that a topic is known only from the survivors' disks, which may not have all of it.
+	MayLackPartitions bool `json:"-"`
 }
 
 // OtherCaveats returns the Caveats without those about what only the lost nodes had, which are the last ones.

@@ -80,6 +80,7 @@ func (d *decision) addPartitionCountCaveat(rebuilt []*metadata.Topic) {
 		}
 	}
 	if len(names) > 0 && len(d.LostMembers) > 0 {
+		d.MayLackPartitions = true
 		d.Caveats = append(d.Caveats, "these topics may have had further partitions on the lost nodes, whose records "+
 			"are lost: "+humanize.FirstFew(names, 10)+"; add those partitions before producers resume, or keys map to "+
 			"other ones")

@@ -75,7 +75,8 @@ func TestRecoverWarnsOfUnknownPartitions(t *testing.T) {
 		in.remove(in.node(2), "raft")
 		in.node(3).Wipe()
 		in.restart()
-		in.w.Must(checkContains(in.recover(""), "may have had further partitions on the lost nodes", "solo ("))
+		in.w.Must(checkContains(in.recover(""), "may have had further partitions on the lost nodes", "solo (",
+			"identifies"))
 	})
 }
 
