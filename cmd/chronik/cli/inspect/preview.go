@@ -45,18 +45,34 @@ func (r RecoveryPreview) withFlags(step advice.Step) advice.Step {
 		OptionalFlag("--key-file", r.options.ArchiveKeyFile)
 }
 
-func (r RecoveryPreview) plan(ctx context.Context, dirs []string) (*clusterplan.Plan, error) {
+// plan makes the plan. It updates the diagnoses of nodes, which were made without the archive.
+func (r RecoveryPreview) plan(
+	ctx context.Context, dirs []string, nodes []*clusterdoctor.Node,
+) (*clusterplan.Plan, error) {
 	c := clusterplan.Directories(previewFS{r.fs}, dirs, output.BuildInfo().Version, exitcode.Of)
 	c.Configure(r.options)
-	return c.Plan(ctx, clusterplan.Choice{})
+	p, err := c.Plan(ctx, clusterplan.Choice{})
+	if err != nil {
+		return nil, err
+	}
+	for _, behind := range p.NodesBehindArchive {
+		for _, n := range nodes {
+			if n.Target == behind.Target {
+				n.Diagnosis = behind
+				n.NeedsRepair = true
+				n.Remedy = clusterdoctor.RemedyRepair
+			}
+		}
+	}
+	return p, nil
 }
 
 // countLoss makes the plan, and returns its loss.
-func (r RecoveryPreview) countLoss(ctx context.Context, dirs ...string) health.LossReport {
+func (r RecoveryPreview) countLoss(ctx context.Context, dirs []string, nodes []*clusterdoctor.Node) health.LossReport {
 	if r.isFast {
 		return health.LossReport{Uncounted: "--fast reads only checksums."}
 	}
-	p, err := r.plan(ctx, dirs)
+	p, err := r.plan(ctx, dirs, nodes)
 	if err != nil {
 		return health.LossReport{Uncounted: "The plan has failed: " + err.Error()}
 	}
@@ -79,7 +95,7 @@ func (r RecoveryPreview) CompleteNode(ctx context.Context, d *doctor.Diagnosis) 
 	if isRunning, _ := datadir.IsLocked(r.fs, d.Target); isRunning {
 		return health.LossReport{}
 	}
-	return r.countLoss(ctx, filepath.Clean(d.Target))
+	return r.countLoss(ctx, []string{filepath.Clean(d.Target)}, nil)
 }
 
 // CompleteCluster is CompleteNode for a stopped cluster. A cluster that starts with a loss needs a recovery too,
@@ -88,7 +104,7 @@ func (r RecoveryPreview) CompleteCluster(ctx context.Context, d *clusterdoctor.D
 	dirs := d.ListDirectories()
 	mayWait := d.Need == clusterdoctor.NeedsStart && len(d.MayLose) > 0 && dirs != nil
 	if mayWait || (d.IsRecoverable() && d.Need != clusterdoctor.NeedsChoice) {
-		loss = r.countLoss(ctx, dirs...)
+		loss = r.countLoss(ctx, dirs, d.Nodes)
 	}
 	if mayWait && loss.Loss != nil {
 		d.Diagnosis = "The cluster starts, but no in-sync replica of some partitions is known to be complete."
@@ -108,17 +124,10 @@ func (r RecoveryPreview) compareWithArchive(ctx context.Context, d *clusterdocto
 	if r.isFast {
 		return loss
 	}
-	p, err := r.plan(ctx, d.ListDirectories())
+	p, err := r.plan(ctx, d.ListDirectories(), d.Nodes)
 	if err != nil {
 		d.Notes = append(d.Notes, "The archive could not be compared with the nodes: "+err.Error())
 		return loss
-	}
-	for _, behind := range p.NodesBehindArchive {
-		for _, n := range d.Nodes {
-			if n.Target == behind.Target {
-				n.Diagnosis = behind
-			}
-		}
 	}
 	switch {
 	case p.IsBehindArchive:
