@@ -20,6 +20,7 @@ type Admin struct {
 	env         *node.Env
 	meta        *node.MetaClient
 	replication *serving.Replication
+	leaders     *serving.LeaderLogs
 	trash       *trash.Trash
 }
 

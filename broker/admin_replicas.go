@@ -50,6 +50,11 @@ func (a *Admin) Reassign(ctx context.Context, list []Reassignment) []error {
 			errs[i] = reassignmentError(r, err)
 			continue
 		}
+		id := ident.TopicPartition{TopicID: t.ID, Partition: r.Partition}
+		if err := a.leaders.CheckPromiseKept(id, p, r.Replicas); err != nil {
+			errs[i] = reassignmentError(r, err)
+			continue
+		}
 		if r.SameSize && r.Replicas != nil && len(r.Replicas) != p.Established() {
 			errs[i] = node.Errorf(kerr.InvalidReplicationFactor,
 				"%s-%d has %d replicas, and the request does not allow a change of the replication factor",

@@ -70,6 +70,7 @@ type Survey struct {
 	// plan has also counted a replica that is absent now.
 	Promised      int64
 	LacksSurvivor bool
+	IsFed         bool // its source supplies what the log lacks
 }
 
 // Action is what an elected replica does.
@@ -143,6 +144,8 @@ func Decide(a Assignment, s Survey) Decision {
 		d.Obstacle = AbsentReplica
 	case best != &c.Own:
 		d.Action, d.Node = HandOver, best.Node
+	case c.breaksPromise():
+		d.Obstacle = MissingTail
 	case mayMissRecords:
 		// The wait has timed out or was overridden. The absent replicas are compared when they return.
 		d.Action, d.Uncompared = Lead, s.Absent
@@ -217,6 +220,13 @@ func (c *comparison) isDamagedSinceElection() bool {
 func (c *comparison) isDamaged() bool { return c.Own.Offline || c.Own.Reported || c.lacksPromised() }
 
 func (c *comparison) lacksPromised() bool { return c.Own.End < c.Promised }
+
+// breaksPromise reports whether this log would lead without records that a plan has counted, because the disk with them
+// has been replaced or removed since. The election of that plan is no consent to their loss. An offline replica is
+// compared again after its repair.
+func (c *comparison) breaksPromise() bool {
+	return c.lacksPromised() && !c.Own.Offline && !c.IsFed && !c.Accepted(MissingTail) && !c.Accepted(AbsentReplica)
+}
 
 // isBetter reports whether o should lead instead of the best replica so far.
 func (c *comparison) isBetter(o, best *Summary) bool {

@@ -142,6 +142,7 @@ func (m *Manager) Survey(id ident.TopicPartition, leaderEpoch int32, others []Su
 // applySurvey applies a survey to an elected replica. changed reports that deferred hellos should be retried.
 func (rl *replicatedLog) applySurvey(leaderEpoch int32, s Survey, reported bool) (d Decision, changed bool) {
 	skipsLostOffsets := rl.log.Config().SkipsLostOffsets()
+	s.IsFed = rl.log.Config().Fed
 	rl.mu.Lock()
 	isRefilling := rl.m.opts.Refiller != nil && rl.m.opts.Refiller.IsRunning(rl.log)
 	// The summaries were collected without the lock, and are valid only for the epoch in which they were requested.
@@ -236,6 +237,11 @@ func (m *Manager) BlockElected(id ident.TopicPartition, leaderEpoch int32, name 
 	case d.Obstacle == AbsentReplica && s.LacksExpected:
 		b.Reason = fmt.Sprintf("a node that was running when the loss was accepted does not respond, and the leader "+
 			"waits up to %v for its records", expectedReplicaWait)
+	case d.End < s.Promised && (s.LacksSurvivor || d.Obstacle == MissingTail):
+		b.Reason = fmt.Sprintf("the plan of a recovery has counted the offsets %d to %d, which no reachable replica has",
+			d.End, s.Promised-1)
+	case d.Obstacle == AbsentReplica && s.LacksSurvivor:
+		b.Reason = "the reachable replicas are damaged, and the plan of a recovery has counted one that is absent"
 	case d.Obstacle == AbsentReplica:
 		b.Reason = fmt.Sprintf("the leader has restarted, and waits up to %v to compare its log with the absent "+
 			"replicas; whether they hold acknowledged records from offset %d on is unknown", s.Timeout, s.Own.End)

@@ -44,7 +44,8 @@ func (r *Replica) endBeforeLeading(s Survey) int64 {
 	s.Committed = r.committed
 	known := s
 	known.Own.Expected = max(s.Own.Expected, r.committed, r.discardedEnd)
-	if end := UsedEnd(r.assignment, known); end > s.Own.End && Decide(r.assignment, s).Action == Lead {
+	end := max(UsedEnd(r.assignment, known), s.Promised)
+	if end > s.Own.End && Decide(r.assignment, s).Action == Lead {
 		return end
 	}
 	return 0

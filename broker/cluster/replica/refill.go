@@ -37,7 +37,8 @@ func (rl *replicatedLog) awaitRefillLocked(s Survey) (skipTo int64, isWaiting bo
 	}
 	s.Committed = rl.replica.committed
 	d := Decide(a, s)
-	isInDoubt := s.IsLossAccepted(a) || s.followsDamagedMember(a) || refiller.IsDue(rl.log, a.UncleanEpoch)
+	isInDoubt := s.IsLossAccepted(a) || s.followsDamagedMember(a) || s.Own.End < s.Promised ||
+		refiller.IsDue(rl.log, a.UncleanEpoch)
 	if d.Obstacle != MissingTail && (d.Action != Lead || !isInDoubt) {
 		return 0, false
 	}

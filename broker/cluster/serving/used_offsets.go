@@ -2,11 +2,14 @@ package serving
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/inventory"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
 )
 
@@ -34,6 +37,23 @@ func (ll *LeaderLogs) FindPromise(id ident.TopicPartition) (end int64, survivors
 		return all.byID[id].KeptEnd, all.survivors
 	}
 	return 0, nil
+}
+
+// CheckPromiseKept returns an error if a reassignment to target removes a replica that an unfinished recovery counts
+// on. Only a replica on this node can prove that the records exist elsewhere.
+func (ll *LeaderLogs) CheckPromiseKept(id ident.TopicPartition, p *metadata.Partition, target []int32) error {
+	end, survivors := ll.FindPromise(id)
+	if l := ll.logs.OpenLog(id); target == nil || (l != nil && l.LogEnd() >= end) {
+		return nil
+	}
+	for _, n := range p.Replicas {
+		isAwaited := slices.Contains(survivors, n) && !slices.Contains(p.ISR, n) && ll.meta.Image().Brokers[n] != nil
+		if isAwaited && !slices.Contains(target, n) {
+			return fmt.Errorf("node %d may have the only copy of records that a recovery has counted; let it catch up, "+
+				"or see %s", n, advice.Command("recover").Quoted())
+		}
+	}
+	return nil
 }
 
 // skipUsedOffsets returns l, once its next offset is one that was never used.

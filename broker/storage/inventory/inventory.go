@@ -109,7 +109,7 @@ type Stock struct {
 	Cause string
 	// MayHaveContinued means that records may have been acknowledged of which none of the copies knows.
 	MayHaveContinued bool
-	// PromisedEnd is the log end that an earlier plan has counted with a node that is lost now, or 0.
+	// PromisedEnd is the log end that an unfinished plan has counted, or 0.
 	PromisedEnd int64
 }
 

@@ -46,21 +46,25 @@ func (s *survey) findFollowUp(ctx context.Context) (newest *followup.Work) {
 	return newest
 }
 
-// addBrokenPromises makes an unfinished plan a witness of used offsets, if one of its nodes has been lost since.
-func (p *planner) addBrokenPromises(ctx context.Context) {
-	if len(p.choice.Lost) == 0 {
+// addPromisedEnds makes an unfinished plan a witness of used offsets. A disk that it has counted may be gone since.
+func (p *planner) addPromisedEnds(ctx context.Context, all []*stock) {
+	w := p.survey.findFollowUp(ctx)
+	if w == nil {
 		return
 	}
-	w := p.survey.findFollowUp(ctx)
-	if w == nil || !slices.ContainsFunc(w.Nodes, func(id int32) bool { return slices.Contains(p.choice.Lost, id) }) {
-		return
+	isUnread := func(id int32) bool {
+		return p.find(id) == nil && !slices.Contains(p.choice.Lost, id) && p.image.Brokers[id] != nil
 	}
 	ends := map[ident.TopicPartition]int64{}
 	for _, promise := range w.Partitions {
-		ends[promise.ID()] = promise.KeptEnd
+		if promise.SetAsideOn == nil { // a count does not see the files that were set aside
+			ends[promise.ID()] = promise.KeptEnd
+		}
 	}
-	for _, s := range p.stocks {
-		s.PromisedEnd = ends[s.want.ID()]
+	for _, s := range all {
+		if s.layout != nil && !s.topic.Mirror.IsFed() && !slices.ContainsFunc(s.layout.Replicas, isUnread) {
+			s.PromisedEnd = ends[s.want.ID()]
+		}
 	}
 }
 

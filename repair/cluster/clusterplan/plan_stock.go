@@ -55,6 +55,7 @@ func (p *planner) takeStock(ctx context.Context) error {
 	}
 	all := p.listStocks()
 	p.askForHoldings(ctx, all)
+	p.addPromisedEnds(ctx, all)
 	for _, s := range all {
 		s.reviveSetAside()
 		for _, h := range s.holdings {
@@ -70,7 +71,6 @@ func (p *planner) takeStock(ctx context.Context) error {
 	p.renameReplacedTopics()
 	p.askForOffers(ctx)
 	p.addPositions(all)
-	p.addBrokenPromises(ctx)
 	for _, s := range p.stocks {
 		s.result = inventory.Count(s.Stock)
 	}

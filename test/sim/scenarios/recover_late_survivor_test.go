@@ -3,6 +3,8 @@ package scenarios
 import (
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // recoverWithoutStartingLast applies a plan that counts on the last records of node 3, and starts the other nodes.
@@ -12,7 +14,11 @@ func (in *incident) recoverWithoutStartingLast(lostFiles ...string) {
 	in.AwaitHealthy()
 	in.restoreAllButLast()
 	in.remove(in.node(3), append(lostFiles, "raft/*.wal")...)
-	_, apply := in.plan(in.recoverLine())
+	in.applyWithoutStartingLast("")
+}
+
+func (in *incident) applyWithoutStartingLast(flags string) {
+	_, apply := in.plan(in.recoverLine() + flags)
 	in.w.Must(in.typeIn(apply).Err())
 	in.node(1).Start()
 	in.node(2).Start()
@@ -47,4 +53,82 @@ func TestLateSurvivorCanBeDeclaredLost(t *testing.T) {
 		in.w.Must(checkContains(in.recover(" --lost 3"), "orders  20    at least 7", "--accept-loss unknown"))
 		in.w.Must(checkContains(in.MustRun("produce orders new --partition 0"), "offsets 14-14"))
 	})
+}
+
+func TestLateSurvivorThatNeverBringsItsRecords(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]func(*incident){
+		"replaced": func(in *incident) {
+			in.node(3).Wipe()
+			in.node(3).Start()
+		},
+		"removed": func(in *incident) {
+			in.MustRun("topic delete later --purge --yes") // node 3 is its last in-sync replica
+			in.MustRun("cluster remove-node 3 --force --yes")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOffline(t, 3, func(in *incident) {
+				in.recoverWithoutStartingLast("topics/orders-*")
+				in.isOffline = false
+				in.w.Must(checkContains(in.Run("cluster status").Stdout, "has counted the offsets 7 to 13"))
+				lose(in)
+				time.Sleep(30 * time.Second)
+				if r := in.Run("produce orders new --partition 0 --timeout 3s"); r.Code == 0 {
+					in.w.Fatalf("the partition continues without consent: %s", r.Output())
+				}
+				in.w.Must(checkContains(in.recover(""), "orders  20    20"))
+				in.w.Must(checkContains(in.MustRun("produce orders new --partition 0"), "offsets 14-14"))
+			})
+		})
+	}
+}
+
+func TestElectionSkipsOffsetsOfLateSurvivor(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.recoverWithoutStartingLast("topics/orders-*")
+		in.MustRun("partition elect orders-0 --unclean --yes")
+		in.w.Must(checkContains(in.MustRun("produce orders new --partition 0"), "offsets 14-14"))
+	})
+}
+
+func TestReassignmentKeepsLateSurvivor(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.recoverWithoutStartingLast("topics/orders-*")
+		if in.movePartition("orders", 0, 1, 2) == nil {
+			in.w.Errorf("a reassignment removes the only replica with the last records")
+		}
+		in.Start()
+		in.AwaitHealthy()
+		in.w.Must(in.movePartition("orders", 0, 1, 2))
+		in.checkRecords()
+	})
+}
+
+func TestArchiveHasRecordsOfLateSurvivor(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.recycleWALs()
+		in.Start()
+		in.AwaitHealthy()
+		old := in.snapshot()
+		in.produce("orders", 20)
+		in.MustRun("topic create later")
+		in.MustRun("archive status --wait 30s")
+		in.crashAndRestore(old[:2])
+		in.remove(in.node(3), "topics/orders-*", "raft/*.wal")
+		in.applyWithoutStartingLast(in.archiveFlag())
+		in.isOffline = false
+		in.w.Must(checkContains(in.recover(" --lost 3"), "FROM THE ARCHIVE", "orders  40"))
+		in.checkRecords()
+	}, archiveSetting)
+}
+
+// movePartition starts a reassignment as a Kafka client does.
+func (in *incident) movePartition(topic string, index int32, replicas ...int32) error {
+	client := in.Client()
+	defer client.Close()
+	request := kadm.AlterPartitionAssignmentsReq{topic: {index: replicas}}
+	results, err := kadm.NewClient(client).AlterPartitionAssignments(in.w.Context(), request)
+	in.w.Must(err)
+	return results.Error()
 }

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
@@ -82,6 +80,16 @@ func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
 	}
 }
 
+func TestDoctorNamesRestoredMemberThatOthersReveal(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		old, _ := in.outdateOnlyReplica()
+		time.Sleep(70 * time.Second)
+		in.crashAndRestore(old[:1])
+		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
+		in.w.Must(checkContains(in.typeIn(doctor+in.archiveFlag()).Stdout, "corrupt", "behind-archive"))
+	}, archiveSetting)
+}
+
 func TestArchiveWitnessesRollbackOfDamagedLog(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		in.MustRun("topic create solo -p 3 -r 1")
@@ -117,11 +125,7 @@ func TestJoiningReplicaHasNoOldVolume(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		index, err := strconv.Atoi(partition)
 		in.w.Must(err)
-		client := in.Client()
-		defer client.Close()
-		move := kadm.AlterPartitionAssignmentsReq{"solo": {int32(index): {2}}}
-		_, err = kadm.NewClient(client).AlterPartitionAssignments(in.w.Context(), move)
-		in.w.Must(err)
+		in.w.Must(in.movePartition("solo", int32(index), 2))
 		text, _ := in.plan(in.recoverLine() + " --lost 1")
 		in.w.Must(checkContains(text, "unclean election in 1 partition"))
 		if strings.Contains(text, "the old data") {
@@ -164,6 +168,8 @@ func TestTakeOverListsRecordsAfterRollback(t *testing.T) {
 			in.produce("orders", 3)
 			in.MustRun("archive status --wait 30s")
 		}
+		in.MustRun("topic delete solo --yes") // the rollback brings it back, without its last records
+		in.MustRun("archive status --wait 30s")
 		in.crashAndRestore(old)
 		in.w.Must(checkContains(in.typeIn(in.recoverLine()+in.archiveFlag()).Stdout, "The archive is newer"))
 		in.Start()
