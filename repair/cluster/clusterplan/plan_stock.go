@@ -264,6 +264,10 @@ func (p *planner) addHolding(s *stock, h nodeHolding, shortfall repair.Shortfall
 		h.IsEndKnown = true
 	} else if len(shortfall.Holes) > 0 && !h.IsDamaged {
 		h.IsEndKnown = true // the repaired files record any loss as one of unknown size
+		// The repaired log may be shorter, and then no longer knows where it has ended.
+		for _, hole := range shortfall.Discarded {
+			h.Expected = max(h.Expected, hole.Last+1)
+		}
 	}
 	shortfall.AddTo(&h.Replica)
 

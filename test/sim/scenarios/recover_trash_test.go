@@ -41,3 +41,26 @@ func TestTrashExpiresWithoutLostNodes(t *testing.T) {
 		}
 	}, archiveSetting)
 }
+
+// The repair of node 1 restarts its replica of the deleted topic empty. The loss must be the same before and after the
+// node has stopped for that repair, or the plan can never be applied.
+func TestRepairThatEmptiesLastReplica(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.MustRun("topic create solo pair -r 1")
+		in.w.Must(in.movePartition("solo", 0, 1))
+		in.w.Must(in.movePartition("pair", 0, 2, 1))
+		time.Sleep(10 * time.Second)
+		in.MustRun("produce solo one")
+		in.MustRun("produce pair one")
+		in.MustRun("topic delete pair --yes")
+		in.recycleWALs()
+		in.Start()
+		in.AwaitHealthy()
+		in.crash()
+		in.remove(in.node(1), "topics/solo-0", "topics/pair*", "high-watermarks")
+		in.node(1).Start()
+		in.node(3).Start()
+		time.Sleep(time.Minute)
+		in.w.Must(checkContains(in.recover(" --lost 2"), "pair (deleted)", "at least 1"))
+	})
+}
