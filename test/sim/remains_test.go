@@ -14,7 +14,6 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
-	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/ident"
@@ -108,14 +107,13 @@ func (d *disaster) readDisk(all remains, m *world.Machine) {
 	})
 }
 
-// identifyDir returns the topic ID of a partition directory. A power loss may have left the file with that ID empty.
-// Only the node's metadata then identifies the directory.
+// identifyDir returns the topic ID of a partition directory. A power loss may have torn the file with that ID. Only the
+// node's metadata then identifies the directory.
 func (d *disaster) identifyDir(m *world.Machine, dir, topic string) (id [16]byte, isKnown bool) {
-	if content, err := m.Disk().Bytes(path.Join(dir, segment.MetaFileName)); err == nil && len(content) == 0 {
-		return d.layout[topic].ID, !d.hasLost(m, "raft")
+	if id, err := logdir.ReadTopicID(m.Disk(), dir); err == nil {
+		return id, true
 	}
-	id, err := logdir.ReadTopicID(m.Disk(), dir)
-	return id, err == nil
+	return d.layout[topic].ID, !d.hasLost(m, "raft")
 }
 
 // openArchive reads the newest catalog, whatever the state of the store. It returns nil if there is none.
