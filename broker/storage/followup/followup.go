@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -38,6 +39,33 @@ type Work struct {
 	WithoutArchive  bool   `json:"withoutArchive,omitempty"`
 	// Repairs has the IDs of this node's repair plans. The undo of one withdraws the work.
 	Repairs []string `json:"repairs,omitempty"`
+}
+
+// inherit adds the parts of an unfinished plan that a later one does not see.
+func (w *Work) inherit(earlier *Work) {
+	// The loss of metadata that has stopped the backup is no longer visible.
+	if w.ArchiveManifest == 0 && !w.WithoutArchive {
+		w.ArchiveManifest = earlier.ArchiveManifest
+	}
+	// Neither are the records of a node that has not started yet.
+	awaited := slices.DeleteFunc(slices.Clone(earlier.Nodes), func(id int32) bool {
+		return id < 0 || slices.Contains(w.Nodes, id) || slices.Contains(w.Lost, id)
+	})
+	if len(awaited) == 0 {
+		return
+	}
+	isCounted := map[ident.TopicPartition]bool{}
+	for _, p := range w.Partitions {
+		isCounted[p.ID()] = true
+	}
+	rest := slices.DeleteFunc(slices.Clone(earlier.Partitions), func(p inventory.Promise) bool {
+		return isCounted[p.ID()]
+	})
+	if len(rest) > 0 {
+		w.Nodes = slices.Concat(w.Nodes, awaited)
+		w.Partitions = slices.Concat(w.Partitions, rest)
+		slices.SortFunc(w.Partitions, func(a, b inventory.Promise) int { return a.Compare(b.PartitionName) })
+	}
 }
 
 // Remainder is the part of the work that a node has not done yet.
@@ -82,9 +110,8 @@ func (f File) Stage(w Work) error { return f.write(stagedFile, w) }
 func (f File) Write(w Work) error { return f.write(activeFile, w) }
 
 func (f File) write(name string, w Work) error {
-	// A later plan no longer sees the loss of metadata that has stopped the backup.
-	if earlier := f.Read(); earlier != nil && w.ArchiveManifest == 0 && !w.WithoutArchive {
-		w.ArchiveManifest = earlier.ArchiveManifest
+	if earlier := f.Read(); earlier != nil {
+		w.inherit(earlier)
 	}
 	data, err := json.Marshal(w)
 	if err != nil {

@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -121,6 +122,32 @@ func TestArchiveHasRecordsOfLateSurvivor(t *testing.T) {
 		in.w.Must(checkContains(in.recover(" --lost 3"), "FROM THE ARCHIVE", "orders  40"))
 		in.checkRecords()
 	}, archiveSetting)
+}
+
+func TestSecondPlanKeepsWaitForLateSurvivor(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.MustRun("topic create solo -p 3 -r 1")
+		for i := range 3 {
+			in.MustRun(fmt.Sprint("produce solo lost --partition ", i))
+		}
+		in.recoverWithoutStartingLast("topics/orders-*")
+		in.crash()
+		for _, m := range in.Machines[:2] {
+			in.remove(m, "topics/solo-*")
+			m.Start()
+		}
+		time.Sleep(time.Minute)
+		in.isOffline = false
+		_, apply := in.plan(in.recoverLine())
+		in.w.Must(checkContains(in.typeIn(apply).Output(), "the plan is applied", "orders-0"))
+		time.Sleep(time.Minute)
+		if r := in.Run("produce orders new --partition 0 --timeout 3s"); r.Code == 0 {
+			in.w.Fatalf("an offset is used again: %s", r.Output())
+		}
+		in.Start()
+		in.AwaitHealthy()
+		in.checkRecords()
+	})
 }
 
 // movePartition starts a reassignment as a Kafka client does.
