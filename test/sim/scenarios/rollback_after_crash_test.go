@@ -86,7 +86,11 @@ func TestDoctorNamesRestoredMemberThatOthersReveal(t *testing.T) {
 		time.Sleep(70 * time.Second)
 		in.crashAndRestore(old[:1])
 		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
-		in.w.Must(checkContains(in.typeIn(doctor+in.archiveFlag()).Stdout, "corrupt", "behind-archive"))
+		r := in.typeIn(doctor + in.archiveFlag())
+		in.w.Must(checkContains(r.Stdout, "corrupt", "behind-archive"))
+		if r.Code != 3 {
+			in.w.Errorf("doctor exits with %d, want 3", r.Code)
+		}
 	}, archiveSetting)
 }
 

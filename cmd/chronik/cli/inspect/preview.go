@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
@@ -105,6 +106,9 @@ func (r RecoveryPreview) CompleteCluster(ctx context.Context, d *clusterdoctor.D
 	mayWait := d.Need == clusterdoctor.NeedsStart && len(d.MayLose) > 0 && dirs != nil
 	if mayWait || (d.IsRecoverable() && d.Need != clusterdoctor.NeedsChoice) {
 		loss = r.countLoss(ctx, dirs, d.Nodes)
+		if slices.ContainsFunc(d.Nodes, func(n *clusterdoctor.Node) bool { return n.HasProblem("behind-archive") }) {
+			d.Verdict = d.Verdict.MoreSevere(finding.Corrupt)
+		}
 	}
 	if mayWait && loss.Loss != nil {
 		d.Diagnosis = "The cluster starts, but no in-sync replica of some partitions is known to be complete."
