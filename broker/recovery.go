@@ -115,7 +115,7 @@ func (b *Broker) readPromises() []inventory.Promise {
 // LoadFollowUp reads the follow-up of a recovery from the data directory, or notices that it has ended.
 func (b *Broker) LoadFollowUp() {
 	w := cmp.Or(b.readFollowUp(), &followup.Work{})
-	b.leaders.SetPromises(w.Partitions, w.Nodes)
+	b.leaders.SetPromises(w.IndexPromises(), w.Nodes)
 	b.resyncer.SetPromises(w.Partitions)
 	b.scrubbed.Clear()
 }
@@ -126,11 +126,14 @@ func (b *Broker) ElectAsPromised(ctx context.Context, list []ident.PartitionName
 	command := &metapb.ElectLeaders{MinIsr: b.meta.DefaultMinISR()}
 	for _, promise := range b.readPromises() {
 		id := promise.ID()
-		_, p := node.PartitionByID(b.Image(), id)
-		if promise.SetAsideOn == nil || p == nil || p.Leader >= 0 || !slices.Contains(list, promise.PartitionName) {
+		t, p := node.PartitionByID(b.Image(), id)
+		if promise.SetAsideOn == nil || p == nil || p.Leader >= 0 {
 			continue
 		}
-		i := slices.Index(list, promise.PartitionName)
+		i := slices.Index(list, ident.PartitionName{Topic: t.Name, Partition: id.Partition})
+		if i < 0 {
+			continue
+		}
 		list = slices.Concat(list[:i], list[i+1:])
 		command.Partitions = append(command.Partitions, &metapb.Election{
 			TopicId: id.TopicID[:], Partition: uint32(id.Partition), NodeId: *promise.SetAsideOn, Unclean: true,

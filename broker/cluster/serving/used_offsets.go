@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/inventory"
@@ -23,11 +24,7 @@ type promises struct {
 }
 
 // SetPromises replaces the promises of the recovery that is being finished.
-func (ll *LeaderLogs) SetPromises(all []inventory.Promise, survivors []int32) {
-	byID := map[ident.TopicPartition]inventory.Promise{}
-	for _, p := range all {
-		byID[p.ID()] = p
-	}
+func (ll *LeaderLogs) SetPromises(byID map[ident.TopicPartition]inventory.Promise, survivors []int32) {
 	ll.promises.Store(&promises{byID, survivors})
 }
 
@@ -46,14 +43,19 @@ func (ll *LeaderLogs) CheckPromiseKept(id ident.TopicPartition, p *metadata.Part
 	if l := ll.logs.OpenLog(id); target == nil || (l != nil && l.LogEnd() >= end) {
 		return nil
 	}
+	var awaited []int32
 	for _, n := range p.Replicas {
-		isAwaited := slices.Contains(survivors, n) && !slices.Contains(p.ISR, n) && ll.meta.Image().Brokers[n] != nil
-		if isAwaited && !slices.Contains(target, n) {
-			return fmt.Errorf("node %d may have the only copy of records that a recovery has counted; let it catch up, "+
-				"or see %s", n, advice.Command("recover").Quoted())
+		b := ll.meta.Image().Brokers[n]
+		isRemoved := b != nil && slices.Contains(survivors, n) && !slices.Contains(target, n)
+		if isRemoved && (b.Fenced || !slices.Contains(p.ISR, n)) {
+			awaited = append(awaited, n)
 		}
 	}
-	return nil
+	if len(awaited) == 0 {
+		return nil
+	}
+	return fmt.Errorf("only %s may have records that a recovery has counted; wait until all replicas are in sync, or "+
+		"see %s", condition.NameNodes(awaited), advice.Command("recover").Quoted())
 }
 
 // skipUsedOffsets returns l, once its next offset is one that was never used.

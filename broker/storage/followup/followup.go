@@ -41,6 +41,15 @@ type Work struct {
 	Repairs []string `json:"repairs,omitempty"`
 }
 
+// IndexPromises returns the elements of Partitions by their IDs.
+func (w *Work) IndexPromises() map[ident.TopicPartition]inventory.Promise {
+	byID := map[ident.TopicPartition]inventory.Promise{}
+	for _, p := range w.Partitions {
+		byID[p.ID()] = p
+	}
+	return byID
+}
+
 // inherit adds the parts of an unfinished plan that a later one does not see.
 func (w *Work) inherit(earlier *Work) {
 	// The loss of metadata that has stopped the backup is no longer visible.
@@ -54,12 +63,10 @@ func (w *Work) inherit(earlier *Work) {
 	if len(awaited) == 0 {
 		return
 	}
-	isCounted := map[ident.TopicPartition]bool{}
-	for _, p := range w.Partitions {
-		isCounted[p.ID()] = true
-	}
+	own := w.IndexPromises()
 	rest := slices.DeleteFunc(slices.Clone(earlier.Partitions), func(p inventory.Promise) bool {
-		return isCounted[p.ID()]
+		_, isReplaced := own[p.ID()]
+		return isReplaced
 	})
 	if len(rest) > 0 {
 		w.Nodes = slices.Concat(w.Nodes, awaited)

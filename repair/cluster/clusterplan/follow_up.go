@@ -55,32 +55,26 @@ func (p *planner) addPromisedEnds(ctx context.Context, all []*stock) {
 	isUnread := func(id int32) bool {
 		return p.find(id) == nil && !slices.Contains(p.choice.Lost, id) && p.image.Brokers[id] != nil
 	}
-	ends := map[ident.TopicPartition]int64{}
-	for _, promise := range w.Partitions {
-		if promise.SetAsideOn == nil { // a count does not see the files that were set aside
-			ends[promise.ID()] = promise.KeptEnd
-		}
-	}
-	for _, s := range all {
-		if s.layout != nil && !s.topic.Mirror.IsFed() && !slices.ContainsFunc(s.layout.Replicas, isUnread) {
-			s.PromisedEnd = ends[s.want.ID()]
+	promises := w.IndexPromises()
+	for _, s := range where(all, func(s *stock) bool { return s.layout != nil && !s.topic.Mirror.IsFed() }) {
+		// A count does not see the files that were set aside.
+		promise := promises[s.want.ID()]
+		if promise.SetAsideOn == nil && !slices.ContainsFunc(s.layout.Replicas, isUnread) {
+			s.PromisedEnd = promise.KeptEnd
 		}
 	}
 }
 
 // listKept returns those of the counted partitions that keep what a follow-up has promised.
 func (p *planner) listKept(w *followup.Work) (kept []ident.PartitionName) {
-	promises := map[ident.PartitionName]inventory.Promise{}
-	for _, promise := range w.Partitions {
-		promises[promise.PartitionName] = promise
-	}
+	promises := w.IndexPromises()
 	for _, s := range p.stocks {
-		promise, isStated := promises[s.PartitionName]
+		promise, isStated := promises[s.want.ID()]
 		// A count does not see the files that were set aside. Their node leads only once it has read them.
 		isKept := promise.IsKeptBy(&s.result) || (promise.SetAsideOn != nil && s.layout != nil && s.layout.Leader < 0)
 		// The files of a stopped node need not show that they have gone back in time.
 		isUnderstated := promise.IsCounted && len(s.holdings) == 1 && s.holdings[0].IsRolledBack
-		if !s.result.MayLose() || (isStated && promise.TopicID == s.TopicID && isKept && !isUnderstated) {
+		if !s.result.MayLose() || (isStated && isKept && !isUnderstated) {
 			kept = append(kept, s.PartitionName)
 		}
 	}
@@ -126,16 +120,28 @@ func (w *serviceWait) shareFollowUp(ctx context.Context, nodes []*node) bool {
 // confirmLoss returns those of some stalled partitions whose loss the operator has accepted. It counts their copies
 // again, because a disk may have failed since the plan was made.
 func (w *serviceWait) confirmLoss(ctx context.Context, s *survey, due []ident.PartitionName) []ident.PartitionName {
-	due = where(due, func(tp ident.PartitionName) bool {
-		_, isStated := slices.BinarySearchFunc(w.goal.MayLose, tp, ident.PartitionName.Compare)
-		return isStated
-	})
+	isNamed := func(tp ident.PartitionName) bool {
+		_, isFound := slices.BinarySearchFunc(w.goal.MayLose, tp, ident.PartitionName.Compare)
+		return isFound
+	}
 	if w.work == nil {
-		return due // an earlier release has staged the plan
+		return where(due, isNamed) // an earlier release has staged the plan
 	}
 	p := w.newPlanner(s, Choice{Lost: w.work.Lost, WithoutArchive: w.work.WithoutArchive})
 	p.isRecount = true
-	p.tally.addNames(due...)
+	if p.loadImage(ctx) != nil {
+		return nil
+	}
+	promises := w.work.IndexPromises()
+	for _, tp := range due {
+		// A topic changes its name when it enters or leaves the trash.
+		if t := p.image.StoredTopic(tp.Topic); t != nil {
+			_, isPromised := promises[ident.TopicPartition{TopicID: t.ID, Partition: tp.Partition}]
+			if isPromised || isNamed(tp) {
+				p.tally.addNames(tp)
+			}
+		}
+	}
 	if p.takeStock(ctx) != nil {
 		return nil
 	}

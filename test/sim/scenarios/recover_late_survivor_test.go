@@ -96,8 +96,10 @@ func TestElectionSkipsOffsetsOfLateSurvivor(t *testing.T) {
 func TestReassignmentKeepsLateSurvivor(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		in.recoverWithoutStartingLast("topics/orders-*")
-		if in.movePartition("orders", 0, 1, 2) == nil {
-			in.w.Errorf("a reassignment removes the only replica with the last records")
+		for index := range int32(3) {
+			if in.movePartition("orders", index, 1, 2) == nil {
+				in.w.Errorf("a reassignment removes the only replica with the last records of partition %d", index)
+			}
 		}
 		in.Start()
 		in.AwaitHealthy()

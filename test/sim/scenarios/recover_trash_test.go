@@ -32,6 +32,18 @@ func TestRecoveryKeepsTrash(t *testing.T) {
 	}, archiveSetting)
 }
 
+func TestUndeleteBeforeReplacementOfLostNodes(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.loseOnlyReplicasOfDeletedTopic()
+		in.MustRun("undelete topic solo --apply")
+		in.node(2).Wipe()
+		in.node(3).Wipe()
+		in.restart()
+		in.AwaitHealthy()
+		in.checkRecords()
+	}, archiveSetting)
+}
+
 func TestTrashExpiresWithoutLostNodes(t *testing.T) {
 	runIncident(t, func(in *incident) {
 		in.loseOnlyReplicasOfDeletedTopic()
