@@ -80,10 +80,12 @@ func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
 	}
 }
 
-func TestDoctorNamesRestoredMemberThatOthersReveal(t *testing.T) {
+func TestDoctorNamesRestoredMemberThatLacksTopic(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		old, _ := in.outdateOnlyReplica()
-		time.Sleep(70 * time.Second)
+		in.MustRun("topic create later -p 3 -r 1")
+		in.produce("later", 3)
+		in.MustRun("archive status --wait 30s")
 		in.crashAndRestore(old[:1])
 		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
 		r := in.typeIn(doctor + in.archiveFlag())
@@ -91,7 +93,7 @@ func TestDoctorNamesRestoredMemberThatOthersReveal(t *testing.T) {
 		if r.Code != 3 {
 			in.w.Errorf("doctor exits with %d, want 3", r.Code)
 		}
-	}, archiveSetting)
+	}, archiveSetting, rareCheckpoints)
 }
 
 func TestArchiveWitnessesRollbackOfDamagedLog(t *testing.T) {
