@@ -120,6 +120,15 @@ func (b *Broker) LoadFollowUp() {
 	b.scrubbed.Clear()
 }
 
+// LacksPromisedRecords reports whether a replica of this node is offline, or shorter than a plan has counted.
+func (b *Broker) LacksPromisedRecords(w *followup.Work) bool {
+	return slices.ContainsFunc(w.Partitions, func(p inventory.Promise) bool {
+		_, isOffline := b.logs.OfflineEntry(p.ID())
+		l := b.logs.OpenLog(p.ID())
+		return isOffline || (l != nil && l.LogEnd() < p.KeptEnd)
+	})
+}
+
 // ElectAsPromised is ElectForRecovery, but elects the node whose old files have a partition, where the follow-up names
 // one. Its caller sees the results in the state of the nodes.
 func (b *Broker) ElectAsPromised(ctx context.Context, list []ident.PartitionName) {

@@ -19,6 +19,8 @@ type Broker interface {
 	DescribeReplicas(wanted []holding.Want) ([]*holding.Replica, error)
 	// LoadFollowUp is called when the file of the follow-up has changed.
 	LoadFollowUp()
+	// LacksPromisedRecords reports whether a replica is offline, or shorter than a plan has counted.
+	LacksPromisedRecords(w *followup.Work) bool
 	FollowUp(ctx context.Context, w *followup.Work) followup.Remainder
 	SkipArchive(ctx context.Context, list []ident.PartitionName) ([]ident.PartitionName, error)
 }
@@ -92,11 +94,16 @@ func (a *Agent) dropFollowUp(isExpired bool) bool {
 	a.followUpMu.Lock()
 	defer a.followUpMu.Unlock()
 	file := a.dir.followUpFile()
-	if !file.Exists() || (file.Read() != nil && !isExpired) || file.Remove() != nil {
+	b := a.opts.Broker()
+	// Only the follow-up keeps a replica from leading without the records that the plan has counted.
+	if w := file.Read(); w != nil && (!isExpired || b == nil || b.LacksPromisedRecords(w)) {
+		return false
+	}
+	if !file.Exists() || file.Remove() != nil {
 		return false
 	}
 	a.opts.Logger.Warn("an unfinished recovery is abandoned", "next", advice.Command("recover"))
-	if b := a.opts.Broker(); b != nil {
+	if b != nil {
 		b.LoadFollowUp()
 	}
 	return true
