@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -37,8 +38,7 @@ type Rollback struct {
 	HasOldMetadata bool
 	// NewestIndex is the Raft index of the last creation of a partition that the metadata lacks, or 0.
 	NewestIndex uint64
-	// OnlyReplicas has the partitions that both the metadata and the archive assign to a member alone. It is nil for a
-	// single node.
+	// OnlyReplicas has the partitions that are assigned to a member alone. It is nil for a single node.
 	OnlyReplicas map[ident.TopicPartition]bool
 }
 
@@ -80,10 +80,10 @@ func FindRollback(
 	head, _, _ := archive.ParseManifestName(image.Archive.Head)
 	r := &Rollback{HasOldMetadata: !m.Member && a.Number() > head} // a cluster continues without a stopped member
 	if m.Member {
-		if err := dropReassigned(ctx, a, nodeID, only); err != nil {
+		r.OnlyReplicas = maps.Clone(only)
+		if err := updateOnlyReplicas(ctx, a, nodeID, r.OnlyReplicas); err != nil {
 			return nil, err
 		}
-		r.OnlyReplicas = only
 	}
 	states, report, err := ReadRecoveredStates(fsys, dir, dirID)
 	if isExplained := err != nil || (mayHaveLostFrames(report) && !r.HasOldMetadata); isExplained {
@@ -91,7 +91,7 @@ func FindRollback(
 	}
 	c := &archiveComparison{
 		Rollback: r, archive: a, image: image, states: states, sources: refill.NewSources(a, fsys, dir),
-		marks: datadir.ReadRefills(fsys, dir),
+		marks: datadir.ReadRefills(fsys, dir), ownOnlyReplicas: only,
 	}
 	if err := errors.Join(c.compareLogs(ctx, report), c.findNewPartitions(ctx)); err != nil || len(r.Logs) == 0 {
 		return nil, err
@@ -100,14 +100,23 @@ func FindRollback(
 	return r, nil
 }
 
-// dropReassigned removes the partitions that the archive's newest metadata assigns to other nodes too. Those may have
-// continued the log while this node was stopped.
-func dropReassigned(ctx context.Context, a *archive.Archive, nodeID int32, only map[ident.TopicPartition]bool) error {
+// updateOnlyReplicas applies the archive's newest metadata to the partitions that are assigned to a node alone. Other
+// nodes may have continued some of them while this one was stopped. A node that has gone back in time may also lack
+// the later assignments.
+func updateOnlyReplicas(
+	ctx context.Context, a *archive.Archive, nodeID int32, only map[ident.TopicPartition]bool,
+) error {
 	newest, err := a.GetNewestMetadata(ctx)
 	for _, t := range newest.GetTopics() {
+		if len(t.Id) != 16 {
+			continue
+		}
 		for index, p := range t.Partitions {
-			if len(t.Id) == 16 && !slices.Equal(p.Replicas, []int32{nodeID}) {
-				delete(only, ident.TopicPartition{TopicID: [16]byte(t.Id), Partition: int32(index)})
+			id := ident.TopicPartition{TopicID: [16]byte(t.Id), Partition: int32(index)}
+			if slices.Equal(p.Replicas, []int32{nodeID}) {
+				only[id] = true
+			} else {
+				delete(only, id)
 			}
 		}
 	}
@@ -151,10 +160,14 @@ type archiveComparison struct {
 	states  map[ident.TopicPartition]logstate.State
 	sources *refill.Sources
 	marks   datadir.Refills
+	// ownOnlyReplicas is OnlyReplicas according to the node's metadata.
+	ownOnlyReplicas map[ident.TopicPartition]bool
 }
 
+// isCompared reports whether a short log proves a rollback. The archive alone does not show that a member has had a
+// partition, because it records the target of a reassignment that has not finished.
 func (c *archiveComparison) isCompared(id ident.TopicPartition) bool {
-	return c.OnlyReplicas == nil || c.OnlyReplicas[id]
+	return c.OnlyReplicas == nil || (c.OnlyReplicas[id] && c.ownOnlyReplicas[id])
 }
 
 // compareLogs adds the short logs among the partitions of the metadata, unless their damage is already known.

@@ -19,6 +19,7 @@ import (
 func (p *planner) findLoss(ctx context.Context) error {
 	p.addLossOfRepairs()
 	p.addNodesSetAside()
+	p.addLaterOnlyReplicas()
 	if err := p.takeStock(ctx); err != nil {
 		return err
 	}
@@ -86,6 +87,23 @@ func (p *planner) addLossOfRepairs() {
 			p.tally.rest.Aborted = append(p.tally.rest.Aborted, c.Aborted...)
 		}
 	}
+}
+
+// addLaterOnlyReplicas adds the partitions that only a member which is behind the archive has. Its own metadata may
+// lack some of them.
+func (p *planner) addLaterOnlyReplicas() {
+	if p.image == nil || len(p.subjects) == 1 {
+		return
+	}
+	for _, s := range where(p.subjects, (*subject).isBehindArchive) {
+		for id := range p.image.ListOnlyReplicas(s.id()) {
+			p.tally.addNames(ident.PartitionName{Topic: p.image.TopicsByID[id.TopicID].Name, Partition: id.Partition})
+		}
+	}
+}
+
+func (s *subject) isBehindArchive() bool {
+	return s.first != nil && s.first.Local.HasProblem("behind-archive")
 }
 
 // addNodesSetAside adds the partitions of the nodes whose files leave service.

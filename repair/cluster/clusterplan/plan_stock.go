@@ -323,8 +323,7 @@ func (p *planner) explainLoss(s *stock) string {
 			return h.node.String() + " is taking writes"
 		case h.Place == inventory.SetAside:
 			aside = append(aside, h.Node)
-		case h.IsRolledBack, h.node.isRolledBack,
-			h.node.first != nil && h.node.first.Local.HasProblem("behind-archive"):
+		case h.IsRolledBack, h.node.isRolledBack, h.node.isBehindArchive():
 			restored = append(restored, h.Node)
 		case !h.IsEndKnown:
 			openEnded = append(openEnded, h.Node)

@@ -380,7 +380,7 @@ func (p *planner) planStartup(ctx context.Context, d *clusterdoctor.Diagnosis, n
 	}
 	switch {
 	case p.Diagnosis != "":
-	case p.hasSteps() && len(nodes) == 1 && p.subjects[0].first.Local.HasProblem("behind-archive"):
+	case p.hasSteps() && len(nodes) == 1 && p.subjects[0].isBehindArchive():
 		p.Diagnosis = "The files of this node have gone back in time, and its archive has later records."
 	case p.hasSteps() && len(nodes) == 1:
 		p.Diagnosis = "The files of this node need a repair."

@@ -143,7 +143,7 @@ func (p *planner) run(ctx context.Context) error {
 		row := s.Row
 		if s.first != nil && s.State != stats.StateServing {
 			describeFiles(&row, s.first)
-			if s.first.Local.HasProblem("behind-archive") {
+			if s.isBehindArchive() {
 				p.NodesBehindArchive = append(p.NodesBehindArchive, s.first.Local.Diagnosis)
 			}
 		}

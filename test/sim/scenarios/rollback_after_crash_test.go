@@ -80,12 +80,10 @@ func TestArchiveWitnessesRollbackOfMember(t *testing.T) {
 	}
 }
 
-func TestDoctorNamesRestoredMemberThatLacksTopic(t *testing.T) {
+func TestDoctorNamesRestoredMemberThatOthersReveal(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		old, _ := in.outdateOnlyReplica()
-		in.MustRun("topic create later -p 3 -r 1")
-		in.produce("later", 3)
-		in.MustRun("archive status --wait 30s")
+		time.Sleep(70 * time.Second)
 		in.crashAndRestore(old[:1])
 		doctor := strings.Replace(in.recoverLine(), "recover", "doctor", 1)
 		r := in.typeIn(doctor + in.archiveFlag())
@@ -93,6 +91,25 @@ func TestDoctorNamesRestoredMemberThatLacksTopic(t *testing.T) {
 		if r.Code != 3 {
 			in.w.Errorf("doctor exits with %d, want 3", r.Code)
 		}
+	}, archiveSetting)
+}
+
+func TestRestoredMemberLacksNewerTopic(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		old, _ := in.outdateOnlyReplica()
+		in.MustRun("topic create later -p 3 -r 1")
+		for i := range 3 {
+			in.MustRun(fmt.Sprint("produce later kept", i, " --partition ", i))
+		}
+		in.w.Must(in.movePartition("orders", 0, 1))
+		time.Sleep(2 * time.Second)
+		in.produce("orders", 6)
+		in.MustRun("archive status --wait 30s")
+		in.crashAndRestore(old[:1])
+		text := in.recover(in.archiveFlag())
+		in.w.Must(checkContains(in.MustRun("consume later --until-end"), "kept0", "kept1", "kept2"))
+		in.w.Must(checkContains(text, " later ", " orders "))
+		in.w.Must(checkContains(in.MustRun("topic describe orders"), "26 records"))
 	}, archiveSetting, rareCheckpoints)
 }
 
