@@ -52,6 +52,20 @@ func fixtureDir(t testing.TB, kind wal.Kind) (*vfstest.Mem, writer.Options) {
 	return m2, o
 }
 
+// smallFixtureDir returns a reference directory that is small enough to flip every byte. The writer prepares its spares
+// in the background, so about one directory in 200 has a file more.
+func smallFixtureDir(t testing.TB, kind wal.Kind) (*vfstest.Mem, writer.Options) {
+	t.Helper()
+	for attempt := 1; ; attempt++ {
+		m, o := fixtureDir(t, kind)
+		if _, total := files(t, m); total <= 300<<10 {
+			return m, o
+		} else if attempt == 5 {
+			t.Fatalf("the reference directory has %d bytes", total)
+		}
+	}
+}
+
 func files(t testing.TB, m *vfstest.Mem) (names []string, total int64) {
 	t.Helper()
 	infos, err := m.ReadDir("/wal")
@@ -72,12 +86,9 @@ func covers(inv *Inventory, file string, at int64) bool {
 
 func TestFlips(t *testing.T) {
 	for _, kind := range []wal.Kind{wal.KindWAL, wal.KindRaft} {
-		m, o := fixtureDir(t, kind)
+		m, o := smallFixtureDir(t, kind)
 		names, total := files(t, m)
 		t.Logf("%s: %d files, %d bytes", kind, len(names), total)
-		if total > 300<<10 {
-			t.Fatalf("the reference directory has %d bytes", total)
-		}
 		_, clean := readAll(t, inspectOptions(o))
 		rng := rand.New(rand.NewPCG(3, uint64(kind)))
 		n, missed := 0, 0
