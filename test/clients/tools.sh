@@ -2,7 +2,6 @@
 # They are killed while the broker restarts, and kcat checks their output.
 # shellcheck shell=bash disable=SC2154
 
-free_port() { python3 -c 'import socket; s=socket.socket(); s.bind(("127.0.0.1",0)); print(s.getsockname()[1])'; }
 # until_true SECONDS COMMAND...: retries the command until it succeeds, and fails after SECONDS.
 until_true() { local end=$((SECONDS + $1)); shift; until "$@"; do [ $SECONDS -lt $end ] || return 1; sleep 0.2; done; }
 has_lines() { [ "$(sort -u "$1" 2>/dev/null | grep -c '^record-')" -ge "$2" ]; }
@@ -27,7 +26,7 @@ client_connect() {
       >>"$dir/worker$1.log" 2>&1 & worker[$1]=$!
   }
   for w in 1 2; do
-    rest[$w]=127.0.0.1:$(free_port)
+    rest[$w]=127.0.0.1:$(reserve_ports 1) || return 1
     cat >"$dir/worker$w.properties" <<P
 bootstrap.servers=$b
 group.id=connect-workers
@@ -136,8 +135,9 @@ client_transactions() {
 # Records, topic configurations and group offsets must arrive.
 client_mirror() {
   local dir=$work/mirror other port mirror status; mkdir "$dir"
-  port=$(free_port); other=127.0.0.1:$port
-  "$launcher" start "$dir/kafka" --port "$port" >/dev/null || return 1
+  port=$(reserve_ports 2) || return 1
+  other=127.0.0.1:$port
+  "$launcher" start "$dir/kafka" --port "$port" --controller-port $((port + 1)) >/dev/null || return 1
   cat >"$dir/mirror.properties" <<P
 clusters=far, near
 far.bootstrap.servers=$other
