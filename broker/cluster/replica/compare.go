@@ -219,7 +219,7 @@ func (c *comparison) isDamagedSinceElection() bool {
 // isDamaged reports whether this replica is offline, or is known to have lost data.
 func (c *comparison) isDamaged() bool { return c.Own.Offline || c.Own.Reported || c.lacksPromised() }
 
-func (c *comparison) lacksPromised() bool { return c.Own.End < c.Promised }
+func (s *Survey) lacksPromised() bool { return s.Own.End < s.Promised }
 
 // breaksPromise reports whether this log would lead without records that a plan has counted, because the disk with them
 // has been replaced or removed since. The election of that plan is no consent to their loss. An offline replica is

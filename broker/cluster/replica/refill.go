@@ -37,7 +37,7 @@ func (rl *replicatedLog) awaitRefillLocked(s Survey) (skipTo int64, isWaiting bo
 	}
 	s.Committed = rl.replica.committed
 	d := Decide(a, s)
-	isInDoubt := s.IsLossAccepted(a) || s.followsDamagedMember(a) || s.Own.End < s.Promised ||
+	isInDoubt := s.IsLossAccepted(a) || s.followsDamagedMember(a) || s.lacksPromised() ||
 		refiller.IsDue(rl.log, a.UncleanEpoch)
 	if d.Obstacle != MissingTail && (d.Action != Lead || !isInDoubt) {
 		return 0, false
