@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // MaxPartitionsPerRequest limits how many partitions of a topic one request may create.
@@ -183,7 +184,7 @@ func CheckTopicNameSyntax(name string) error {
 		return node.Errorf(kerr.InvalidTopicException, "a topic name must not be empty")
 	case name == "." || name == "..":
 		return node.Errorf(kerr.InvalidTopicException, "a topic must not be named %q", name)
-	case len(name) > 249:
+	case len(name) > ident.MaxTopicName:
 		return node.Errorf(kerr.InvalidTopicException, "a topic name has at most 249 characters, this one has %d",
 			len(name))
 	}

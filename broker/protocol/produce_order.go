@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txn"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // The batches that one connection sends to a partition enter the log in the order in which they were sent, also when
@@ -38,8 +39,7 @@ const (
 	// retryLimit is how long a producer is expected to retry a batch: the default delivery.timeout.ms.
 	retryLimit = 2 * time.Minute
 
-	maxRejected      = 4096 // partitions tracked for one connection
-	maxRejectedTopic = 249  // no topic has a longer name
+	maxRejected = 4096 // partitions tracked for one connection
 )
 
 // produceTarget is a partition as a Produce request names it: by topic name, or by topic ID.
@@ -133,7 +133,7 @@ func (c *conn) noteOutcome(to produceTarget, records []byte, code int16) {
 		return
 	}
 	delete(c.rejected, to)
-	if code == 0 || len(c.rejected) >= maxRejected || len(to.topic) > maxRejectedTopic {
+	if code == 0 || len(c.rejected) >= maxRejected || len(to.topic) > ident.MaxTopicName {
 		return
 	}
 	limit := retryLimit

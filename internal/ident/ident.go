@@ -34,3 +34,6 @@ func Hex(id [16]byte) string { return hex.EncodeToString(id[:]) }
 
 // Base64 formats the ID of a topic as Kafka's files and tools do.
 func Base64(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
+
+// MaxTopicName is the length in bytes of the longest topic name that Kafka allows.
+const MaxTopicName = 249

@@ -1,6 +1,9 @@
 package operation
 
-import "chronik.dev/chronik/internal/advice"
+import (
+	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/ident"
+)
 
 // The names of the operations of `topic restore`, with their arguments and results. A restore creates a hidden topic,
 // whose replicas fill themselves. The client waits for that and then reveals the topic.
@@ -64,7 +67,7 @@ type FillProgress struct {
 
 // RestoreBeside returns the command that restores a point of a topic under another name.
 func RestoreBeside[T string | uint64](topic string, at T) advice.Step {
-	const suffix, maxTopicName = ".restored", 249
-	other := topic[:min(len(topic), maxTopicName-len(suffix))] + suffix
+	const suffix = ".restored"
+	other := topic[:min(len(topic), ident.MaxTopicName-len(suffix))] + suffix
 	return advice.Command("topic restore", topic).Flag("--as", other).Flag("--at", at)
 }
