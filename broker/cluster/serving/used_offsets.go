@@ -43,19 +43,26 @@ func (ll *LeaderLogs) CheckPromiseKept(id ident.TopicPartition, p *metadata.Part
 	if l := ll.logs.OpenLog(id); target == nil || (l != nil && l.LogEnd() >= end) {
 		return nil
 	}
-	var awaited []int32
-	for _, n := range p.Replicas {
-		b := ll.meta.Image().Brokers[n]
-		isRemoved := b != nil && slices.Contains(survivors, n) && !slices.Contains(target, n)
-		if isRemoved && (b.Fenced || !slices.Contains(p.ISR, n)) {
-			awaited = append(awaited, n)
-		}
-	}
+	awaited := listAwaited(ll.meta.Image(), p, survivors, target)
 	if len(awaited) == 0 {
 		return nil
 	}
 	return fmt.Errorf("only %s may have records that a recovery has counted; wait until all replicas are in sync, or "+
 		"see %s", condition.NameNodes(awaited), advice.Command("recover").Quoted())
+}
+
+// listAwaited returns the survivors that target removes, and whose records the other replicas may lack. A fenced node
+// may be in the ISR only because the recovered metadata is older than its records.
+func listAwaited(image *metadata.Image, p *metadata.Partition, survivors, target []int32) []int32 {
+	var awaited []int32
+	for _, n := range p.Replicas {
+		b := image.Brokers[n]
+		isRemoved := b != nil && slices.Contains(survivors, n) && !slices.Contains(target, n)
+		if isRemoved && (b.Fenced || !slices.Contains(p.ISR, n)) {
+			awaited = append(awaited, n)
+		}
+	}
+	return awaited
 }
 
 // skipUsedOffsets returns l, once its next offset is one that was never used.

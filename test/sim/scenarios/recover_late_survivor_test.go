@@ -108,6 +108,26 @@ func TestReassignmentKeepsLateSurvivor(t *testing.T) {
 	})
 }
 
+// The restored nodes have never had the topic, so the late survivor is the only member of its ISR.
+func TestReassignmentWaitsForLateSurvivorInISR(t *testing.T) {
+	runOffline(t, 3, func(in *incident) {
+		in.recycleWALs()
+		in.Start()
+		in.AwaitHealthy()
+		old := in.snapshot()
+		in.MustRun("topic create later -p 1 -r 3")
+		in.MustRun("produce later kept")
+		in.crashAndRestore(old[:2])
+		in.remove(in.node(3), "topics/later-*", "raft/*.wal")
+		in.applyWithoutStartingLast("")
+		in.w.Must(in.movePartition("later", 0, 1, 2))
+		time.Sleep(time.Minute)
+		in.Start()
+		in.AwaitHealthy()
+		in.w.Must(checkContains(in.MustRun("consume later --until-end"), "kept"))
+	})
+}
+
 func TestArchiveHasRecordsOfLateSurvivor(t *testing.T) {
 	runOffline(t, 3, func(in *incident) {
 		in.recycleWALs()
