@@ -87,6 +87,27 @@ pending=holes,accepts-holes unreadable-archive | log=1111 corrupt=2 => blocked: 
 `, repair)
 }
 
+// TestDueLogs reports what one visit of the logs finds. With "elected", the metadata has a new leader epoch that the
+// log has not begun yet.
+func TestDueLogs(t *testing.T) {
+	casetable.Run(t, `
+| log=11 | archive log=111 => nothing
+pending=accepts-end | log=11 | archive log=111 => due; requested
+
+# A log stays due while it cannot be refilled, so that a later round visits it again.
+pending=accepts-end elected | log=11 | archive log=111 => due
+pending=accepts-end leader=2 | log=11 | archive log=111 => due
+pending=accepts-end | log=11 offline | archive log=111 => due
+`, func(c *casetable.Case) {
+		n := newCluster(c)
+		if c.Has("elected") {
+			n.Partition.LeaderEpoch++
+		}
+		c.ReportIf(n.refiller.visitDueLogs(n.Image), "due")
+		c.ReportIf(len(n.refiller.Unfinished()) > 0, "requested")
+	})
+}
+
 // TestRefillRequests takes the steps in do=, and reports the last one. A number asks for the refill in that leader
 // epoch, "take" starts an attempt, "finish" completes it, and "wait" lets the pause after a failure pass.
 func TestRefillRequests(t *testing.T) {
