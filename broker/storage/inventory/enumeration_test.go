@@ -21,6 +21,9 @@ var sampleSize = flag.Int("rule.sample", 40_000, "draw about this many incidents
 // TestEnumeration compares the rule with the true history in every incident of the model. It then carries the results
 // out, and lets a second incident strike the worlds that follow.
 func TestEnumeration(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds of processor time; TestCases has the examples")
+	}
 	worlds := listWorlds()
 	t.Run("common", func(t *testing.T) {
 		recovered := enumerate(t, "first incidents", worlds, commonDamages, (*verdict).judge)
