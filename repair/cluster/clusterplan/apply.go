@@ -83,6 +83,7 @@ func (c *Cluster) settledSurvey(ctx context.Context) (*survey, error) {
 func (s *survey) isSettled() bool {
 	waits := map[ident.PartitionName]bool{}
 	var unserved []ident.PartitionName
+	isServing := func(id int32) bool { return s.find(id) != nil && s.find(id).Service != nil }
 	for _, n := range where(s.nodes, func(n *node) bool { return n.Service != nil }) {
 		// No node reports the partitions of a stopped leader until that is fenced.
 		isUnfenced := func(stopped *node) bool { return slices.Contains(n.Service.Unfenced, stopped.id()) }
@@ -94,6 +95,11 @@ func (s *survey) isSettled() bool {
 			waits[tp] = true
 		}
 		for _, stalled := range n.Service.Stalled {
+			// The leader has not yet heard from a node that has just started. A plan would count the partition as a
+			// possible loss, and no longer fit a moment later.
+			if slices.ContainsFunc(stalled.WaitsFor, isServing) {
+				return false
+			}
 			waits[stalled.PartitionName] = true
 		}
 	}

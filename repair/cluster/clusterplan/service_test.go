@@ -82,6 +82,13 @@ func TestSurveyIsSettled(t *testing.T) {
 | unserved unrepairable => settled
 | unserved awaits-archive => settled
 | unserved | offsets stalled= => nothing
+
+# A partition that waits for a serving node continues by itself, once its leader has heard from that node.
+| unserved stalled=2 | => nothing
+| unserved stalled=23 | => nothing
+| unserved stalled= | stalled=1 => nothing
+| unserved stalled=3 | => settled
+| unserved stalled=2 | state=stopped => settled
 `, func(c *casetable.Case) { c.ReportIf(parseStatuses(c).isSettled(), "settled") })
 }
 
