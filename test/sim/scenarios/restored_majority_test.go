@@ -63,31 +63,48 @@ func TestRestoredVotersWaitForNewerLearner(t *testing.T) {
 	})
 }
 
-// The only node that knows of the rollback fails while a plan is staged on it, so the plan is cancelled.
+// The only node that knows of the rollback fails while node 1 stages a plan on it, so node 1 cancels the plan.
 func TestRestoredMajorityWaitsAfterCancelledPlan(t *testing.T) {
 	runIncident(t, func(in *incident) {
-		in.restoreAllButLast()
-		in.remove(in.node(3), "raft/*.wal")
-		disks, cancelled := in.snapshot(), 0
-		for writes := 1; writes < 200; writes *= 3 {
-			for i, m := range in.Machines {
-				m.SetDisk(disks[i].Kill())
-			}
-			in.restart()
-			_, apply := in.plan(in.recoverLine())
-			in.node(3).KillAfterWrites(writes)
-			r := in.typeIn(apply + " --timeout 30s")
-			time.Sleep(20 * time.Second)
-			if strings.Contains(r.Stderr, "nothing was changed") {
-				cancelled++
-				in.expectWaiting(in.node(1), in.node(2))
-			} else if strings.Contains(r.Output(), "committed plan") {
-				in.w.Must(checkContains(in.runAt(1, "topic list").Output(), "later"))
-			}
-			in.crash()
-		}
-		if cancelled == 0 {
+		if in.killNewestNodeDuringPlans(in.node(1)) == 0 {
 			in.w.Errorf("no plan was cancelled")
 		}
 	})
+}
+
+// The only node that knows of the rollback is also the coordinator, so no node is left to cancel the plan.
+func TestRestoredMajorityWaitsAfterCoordinatorFails(t *testing.T) {
+	runIncident(t, func(in *incident) { in.killNewestNodeDuringPlans(in.node(3)) })
+}
+
+// killNewestNodeDuringPlans restores nodes 1 and 2, and applies a plan repeatedly. It kills node 3 at a later write
+// each time. Nodes 1 and 2 must then wait, or serve the topic that only node 3 knew. It returns the number of cancelled
+// plans.
+//
+// The coordinator is named, because the command would otherwise choose the node that responds first.
+func (in *incident) killNewestNodeDuringPlans(coordinator *world.Machine) (cancelled int) {
+	in.restoreAllButLast()
+	in.remove(in.node(3), "raft/*.wal")
+	disks := in.snapshot()
+	for writes := 1; writes < 200; writes *= 3 {
+		for i, m := range in.Machines {
+			m.SetDisk(disks[i].Kill())
+		}
+		in.restart()
+		_, apply := in.plan("chronik recover --admin " + coordinator.Address(world.AdminPort))
+		in.node(3).KillAfterWrites(writes)
+		r := in.typeIn(apply + " --timeout 30s")
+		time.Sleep(20 * time.Second)
+		switch {
+		case strings.Contains(r.Stderr, "nothing was changed"):
+			cancelled++
+			in.expectWaiting(in.node(1), in.node(2))
+		case strings.Contains(r.Output(), "committed plan") || in.node(1).IsReady():
+			in.w.Must(checkContains(in.runAt(1, "topic list").Output(), "later"))
+		default:
+			in.expectWaiting(in.node(1), in.node(2))
+		}
+		in.crash()
+	}
+	return cancelled
 }
