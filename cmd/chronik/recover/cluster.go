@@ -279,8 +279,8 @@ func (o *recoverOptions) carryOut(
 		}
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = exit.Errorf(exit.Timeout, "still waiting for %s after %v; the nodes continue, and so does the same command",
-			cmp.Or(progress.Waiting, "the nodes"), o.timeout)
+		err = exit.Errorf(exit.Timeout, "after %v, still waiting for %s; the nodes continue, and so does the same command",
+			o.timeout, cmp.Or(progress.Waiting, "the nodes"))
 	}
 	if err != nil {
 		for _, event := range progress.Events {
