@@ -10,6 +10,7 @@
 // A lease is granted only after a majority has confirmed, since the heartbeat arrived, that this node is still the
 // active controller. It is never granted to a node that is being fenced. A new active controller does not know its
 // predecessor's leases, so it assumes a full lease for every node. So does a controller whose process was paused.
+// Fencing needs the same confirmation, because all nodes seem silent to a controller that is itself cut off.
 //
 // A node that responds but is much slower than the others is demoted instead; see metadata.Demotion. The evidence
 // comes with the heartbeats, and slowness.go has the rules.
@@ -22,6 +23,7 @@ package controller
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -212,10 +214,11 @@ func (c *Controller) syncLeasesLocked(image *metadata.Image) {
 // runCheck fences expired nodes, moves partition leadership where needed, and schedules the next check.
 func (c *Controller) runCheck() {
 	image := c.opts.Image()
-	expired, leads := c.findExpired(image)
+	expired, term := c.findExpired(image)
+	leads := term != 0
 	// The proposals wait for Raft, so they are made without mu, which heartbeats need.
 	for id, epoch := range expired {
-		c.fenceBroker(id, epoch)
+		c.fenceBroker(term, id, epoch)
 	}
 	// After fencing, image is out of date, and could name a fenced node as a new leader.
 	if leads && len(expired) == 0 && c.updateDemotions(image) {
@@ -237,8 +240,9 @@ func (c *Controller) runCheck() {
 	c.scheduleCheckLocked(tick.Until(after))
 }
 
-// findExpired returns the nodes to fence, with their broker epochs, and whether this node is the active controller.
-func (c *Controller) findExpired(image *metadata.Image) (expired map[int32]int64, leads bool) {
+// findExpired returns the nodes to fence, with their broker epochs. It also returns the term in which this node is the
+// active controller, or 0.
+func (c *Controller) findExpired(image *metadata.Image) (expired map[int32]int64, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.syncLeasesLocked(image)
@@ -277,18 +281,35 @@ func (c *Controller) findExpired(image *metadata.Image) (expired map[int32]int64
 			expired[id] = l.epoch
 		}
 	}
-	return expired, leads
+	return expired, term
 }
 
-// fenceBroker proposes to fence a node. If the command is not committed in time, the next check proposes it again.
-func (c *Controller) fenceBroker(node int32, epoch int64) {
+// fenceBroker carries out the decision of that term to fence a node. If the command is not committed in time, the next
+// check proposes it again.
+func (c *Controller) fenceBroker(term uint64, node int32, epoch int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), proposalTimeout)
 	defer cancel()
-	// The broker epoch keeps a delayed command from fencing a later registration of the node.
-	_, err := c.opts.Propose(ctx, &metapb.FenceBroker{NodeId: node, BrokerEpoch: epoch, MinIsr: c.opts.MinISR()})
+	// Raft appends a command without a quorum too, and may commit it when the network returns. A controller that was
+	// cut off would then fence a healthy node.
+	err := c.confirmTerm(ctx, term)
+	if err == nil {
+		// The broker epoch keeps a delayed command from fencing a later registration of the node.
+		_, err = c.opts.Propose(ctx, &metapb.FenceBroker{NodeId: node, BrokerEpoch: epoch, MinIsr: c.opts.MinISR()})
+	}
 	if err != nil {
 		c.opts.Logger.Warn("could not fence an unresponsive node; retrying", "node", node, "error", err)
 		return
 	}
 	c.opts.Logger.Warn("fenced an unresponsive node; its partitions fail over to other replicas", "node", node)
+}
+
+// confirmTerm returns an error unless a majority confirms that this node is still the active controller of that term.
+func (c *Controller) confirmTerm(ctx context.Context, term uint64) error {
+	if err := c.opts.ConfirmLeadership(ctx); err != nil {
+		return fmt.Errorf("no majority has confirmed this node as the active controller: %w", err)
+	}
+	if current, leads := c.opts.IsLeader(); !leads || current != term {
+		return fmt.Errorf("this node is no longer the active controller of term %d", term)
+	}
+	return nil
 }

@@ -35,6 +35,8 @@ type cluster struct {
 	balance     func() bool
 	full        map[int32]bool // nodes with a full disk
 	commitDelay time.Duration  // how long a Controller's command takes to commit
+	// uncommitted has the commands of a leader without a quorum. Raft appends them, and may commit them later.
+	uncommitted []proto.Message
 }
 
 const testLease = 1500 * time.Millisecond
@@ -76,6 +78,7 @@ func startCluster(t *testing.T) *cluster {
 			Image:             c.state.Image,
 			Propose: func(_ context.Context, command proto.Message) (metadata.Result, error) {
 				if err := c.confirm(n); err != nil {
+					c.set(func() { c.uncommitted = append(c.uncommitted, command) })
 					return metadata.Result{}, err
 				}
 				time.Sleep(c.commitDelay)
@@ -344,6 +347,32 @@ func TestNoQuorum(t *testing.T) {
 			if c.keepers[n].HoldsLease() || c.fenced(n) {
 				t.Errorf("node %d serves, or is fenced", n)
 			}
+		}
+		time.Sleep(time.Minute)
+		c.set(func() {
+			if len(c.uncommitted) > 0 {
+				t.Errorf("a later leader may commit %T %[1]v", c.uncommitted[0])
+			}
+		})
+	})
+}
+
+// TestFenceEndsWithTerm lets the controller be deposed and elected again while it waits for the quorum. Another
+// controller may have granted a lease in between, so the node must get a full lease again.
+func TestFenceEndsWithTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		time.Sleep(time.Second)
+		c.keepers[42].Close()
+		controller := c.controllers[7]
+		epoch := c.state.Image().Brokers[42].Epoch
+		time.AfterFunc(time.Millisecond, func() { c.set(func() { c.term = 3 }) })
+		controller.fenceBroker(1, 42, epoch)
+		if c.fenced(42) {
+			t.Error("a decision of term 1 has fenced a node in term 3")
+		}
+		if controller.fenceBroker(3, 42, epoch); !c.fenced(42) {
+			t.Error("a decision of the current term has no effect")
 		}
 	})
 }
