@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/metadata"
 )
@@ -35,8 +37,9 @@ func QuietPeriod(d metadata.Demotion) time.Duration {
 
 // SpeedReports holds the latest report of each node. The zero value is empty. It is safe for concurrent use.
 type SpeedReports struct {
-	mu     sync.Mutex
-	byNode map[int32]speedReport
+	mu       sync.Mutex
+	byNode   map[int32]speedReport
+	exitedAt map[int32]time.Time // when each node was last forgotten
 }
 
 type speedReport struct {
@@ -57,11 +60,16 @@ func (r *SpeedReports) Store(node int32, speed *peerpb.Speed) {
 	r.byNode[node] = speedReport{speed, time.Now()}
 }
 
-// Forget removes the report of a node whose process has exited, so that it does not count against the next one.
+// Forget discards what was measured of a node whose process has exited, so that it does not count against the next one.
+// That is the node's own report, and how long the other nodes have waited for it.
 func (r *SpeedReports) Forget(node int32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.byNode, node)
+	if r.exitedAt == nil {
+		r.exitedAt = map[int32]time.Time{}
+	}
+	r.exitedAt[node] = time.Now()
 }
 
 // Current returns the reports that are recent, by node ID.
@@ -73,10 +81,22 @@ func (r *SpeedReports) Current() map[int32]*peerpb.Speed {
 		if time.Since(report.receivedAt) > reportLife {
 			delete(r.byNode, node)
 		} else {
-			current[node] = report.Speed
+			current[node] = r.withoutExitedPeersLocked(report)
 		}
 	}
 	return current
+}
+
+// withoutExitedPeersLocked returns a report without its waits for processes that have exited. A report covers the last
+// SpeedWindow, so one that arrives within that time after an exit may still have them.
+func (r *SpeedReports) withoutExitedPeersLocked(report speedReport) *peerpb.Speed {
+	hasExited := func(p *peerpb.PeerLatency) bool { return report.receivedAt.Sub(r.exitedAt[p.NodeId]) < SpeedWindow }
+	if !slices.ContainsFunc(report.Peers, hasExited) {
+		return report.Speed
+	}
+	speed := proto.CloneOf(report.Speed)
+	speed.Peers = slices.DeleteFunc(speed.Peers, hasExited)
+	return speed
 }
 
 func (r *SpeedReports) speedsIn(image *metadata.Image) speeds {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/datadriven"
@@ -156,4 +157,32 @@ func TestUnconfirmedDemotionLogsItsCause(t *testing.T) {
 	if !strings.Contains(log.String(), "node=3 resource=disk cause=hangs") {
 		t.Error(log.String())
 	}
+}
+
+// TestForgetExitedProcess checks for how long the waits of node 3 for node 2 are ignored after node 2 has exited.
+func TestForgetExitedProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reports SpeedReports
+		expect := func(when string, want ...int32) {
+			t.Helper()
+			var got []int32
+			for _, p := range reports.Current()[3].GetPeers() {
+				got = append(got, p.NodeId)
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%s: the waits for the nodes %v count, want %v", when, got, want)
+			}
+		}
+		report := &peerpb.Speed{Peers: []*peerpb.PeerLatency{{NodeId: 1}, {NodeId: 2}}}
+		reports.Store(3, report)
+		expect("before the exit", 1, 2)
+		reports.Forget(2)
+		expect("in a report from before the exit", 1)
+		time.Sleep(SpeedWindow / 2)
+		reports.Store(3, report)
+		time.Sleep(SpeedWindow / 2)
+		expect("in a report that covers the exit", 1)
+		reports.Store(3, report)
+		expect("in a report about the next process", 1, 2)
+	})
 }

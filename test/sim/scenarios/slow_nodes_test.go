@@ -21,15 +21,19 @@ func startBusyCluster(w *world.World) *world.Cluster {
 	c.Start()
 	c.AwaitHealthy()
 	c.MustRun("topic create orders --partitions 3")
+	writeOrdersEvery(c, 500*time.Millisecond)
+	return c
+}
+
+func writeOrdersEvery(c *world.Cluster, interval time.Duration) {
 	client := c.Client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 	go func() {
-		for range time.Tick(500 * time.Millisecond) {
+		for range time.Tick(interval) {
 			for partition := range int32(3) {
 				client.TryProduce(context.Background(), &kgo.Record{Topic: "orders", Partition: partition}, nil)
 			}
 		}
 	}()
-	return c
 }
 
 func countDemotions(c *world.Cluster) (count int) {
@@ -168,11 +172,13 @@ func TestControllerIsLostDuringDemotion(t *testing.T) {
 	}
 }
 
-// An operator has replaced the disk. What the previous process has reported does not count against the new one.
+// An operator has replaced the disk. What was measured of the previous process does not count against the new one.
 func TestRestartEndsDemotion(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
 		c := startBusyCluster(w)
+		// With these writes, the leaders wait for the slow node without interruption, and report that too.
+		writeOrdersEvery(c, 100*time.Millisecond)
 		m := c.Machines[1]
 		m.SlowDisk(200 * time.Millisecond)
 		time.Sleep(10 * time.Second)
