@@ -393,7 +393,7 @@ func describePossibleLoss(scan *rebuild.ScanResult, checkpointEnd int64) string 
 }
 
 // filesMatchCheckpoint reports whether a partition's segments have at least their checkpointed sizes, and the last one
-// has a batch boundary at that size.
+// has a batch boundary at that size and no offset beyond the log end.
 func (a *adoption) filesMatchCheckpoint(h *recovery.History) bool {
 	for _, g := range h.State.Segments {
 		info, err := a.o.FS.Stat(filepath.Join(a.topics, h.State.Dir, segment.Log.Name(g.Base)))
@@ -401,11 +401,13 @@ func (a *adoption) filesMatchCheckpoint(h *recovery.History) bool {
 			return false
 		}
 	}
-	var bad *segment.Error
 	n := len(h.State.Segments)
-	return n == 0 ||
-		!errors.As(logdir.CheckSegmentEnd(a.o.FS, filepath.Join(a.topics, h.State.Dir), h.State.Segments[n-1]),
-			&bad)
+	if n == 0 {
+		return true
+	}
+	err := logdir.CheckSegmentEnd(a.o.FS, filepath.Join(a.topics, h.State.Dir), h.State.Segments[n-1], h.State.End)
+	_, isMismatch := errors.AsType[*segment.Error](err)
+	return !isMismatch
 }
 
 // neverOpened reports whether a partition directory was left by an interrupted creation. Such a directory has no log

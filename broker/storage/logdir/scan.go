@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
@@ -16,8 +17,9 @@ import (
 )
 
 // CheckSegmentEnd verifies that the batches of a segment end where a checkpoint says, and returns a *segment.Error if
-// they do not. It reads only the last batches and changes nothing.
-func CheckSegmentEnd(fsys vfs.FS, dir string, s logstate.SegmentState) error {
+// they do not. They must end at the segment's size, and a batch with the offset end must be able to follow them. It
+// reads only the last batches and changes nothing.
+func CheckSegmentEnd(fsys vfs.FS, dir string, s logstate.SegmentState, end int64) error {
 	if s.Size == 0 {
 		return nil
 	}
@@ -26,7 +28,13 @@ func CheckSegmentEnd(fsys vfs.FS, dir string, s logstate.SegmentState) error {
 	if err != nil {
 		return err
 	}
-	_, err = seg.NextOffset()
+	next, err := seg.NextOffset()
+	if err == nil && next > end {
+		err = &segment.Error{
+			File: filepath.Join(dir, LogName(s.Base)), Offset: s.Size, Code: finding.BadOffset,
+			Detail: fmt.Sprintf("its last batch reaches offset %d, but the next one has offset %d", next-1, end),
+		}
+	}
 	return errors.Join(err, seg.Close())
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 
@@ -298,8 +299,12 @@ func (c *cursor) finish(seal bool) error {
 	case c.r.opts.ReadOnly && (c.r.modified || c.fileSize > c.pos) && c.base() == c.r.baseSegment.Base &&
 		!c.r.isReplaced(c.base()):
 		// A writing replay checks the checkpointed end when it opens the segment. A read-only replay does not open it,
-		// and must report the same finding.
-		err = logdir.CheckSegmentEnd(c.r.env.FS, c.r.dir, c.r.baseSegment)
+		// and must report the same finding. The last offset matters only if a batch is appended after it.
+		end := int64(math.MaxInt64)
+		if c.pos > c.r.baseSegment.Size {
+			end = c.r.baseEnd
+		}
+		err = logdir.CheckSegmentEnd(c.r.env.FS, c.r.dir, c.r.baseSegment, end)
 	case c.seg == nil:
 	case seal:
 		err = errors.Join(c.seg.Seal(), c.seg.Close())

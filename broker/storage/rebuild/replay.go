@@ -72,6 +72,7 @@ type Replay struct {
 	firstWritable int64
 	// baseSegment is the segment at firstWritable. The WAL has no copy of its first Size bytes.
 	baseSegment      logstate.SegmentState
+	baseEnd          int64                // log end offset after those bytes
 	loggedStart      int64                // log start according to the frames so far
 	openedLSN        wal.LSN              // LSN of the Opened frame, or 0 if the checkpoint lists the partition
 	provenLSN        wal.LSN              // LSN of the last frame that continued the log without a gap
@@ -116,6 +117,7 @@ func NewReplay(env *Env, st logstate.State, opened wal.LSN, cfg logstate.Config,
 		return nil, err
 	}
 	r.baseSegment = *r.st.ActiveSegment()
+	r.baseEnd = r.st.End
 	r.firstWritable = r.baseSegment.Base
 	// The files may already be shorter than the checkpoint says. The lowest truncation is therefore applied before any
 	// frame, so that they are not reported as damaged.

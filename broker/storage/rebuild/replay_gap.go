@@ -17,6 +17,7 @@ func (r *Replay) FillGap(to int64) error {
 		r.st.LogStart, r.st.End, r.st.HighWatermark = to, to, to
 		r.st.Segments[0].Base, r.st.Epochs = to, nil
 		r.baseSegment, r.firstWritable, r.cur = r.st.Segments[0], to, cursor{r: r}
+		r.baseEnd = to
 		if r.opts.ReadOnly {
 			return nil
 		}

@@ -98,6 +98,7 @@ func (r *Replay) truncate(to int64, lsn wal.LSN) error {
 	if r.baseSegment.Base > r.firstWritable ||
 		(r.baseSegment.Base == r.firstWritable && r.baseSegment.Size > kept[len(kept)-1].Size) {
 		r.baseSegment = kept[len(kept)-1]
+		r.baseEnd = newEnd
 	}
 	r.st.HighWatermark = min(r.st.HighWatermark, newEnd)
 	r.st.Epochs = logstate.TrimEpochs(r.st.Epochs, r.st.LogStart, newEnd)
