@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 # One more package than there are processors runs at a time, because some tests wait for timers.
 GO_TEST := GOGC=300 go test $(FLAGS) -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) -vet=off -timeout 25m
 
-.PHONY: build run release packages test test-full test-race lint ci clean
+.PHONY: build run release packages test test-full test-race stress lint ci clean
 
 # In a clone, the binary records its commit even if the user's GOFLAGS turn that off.
 build:
@@ -44,6 +44,10 @@ test-full:
 
 test-race:
 	CGO_ENABLED=1 go test $(FLAGS) -race -short -timeout 25m $$(.ci/race-packages)
+
+# Repeats the tests of `make test` on busy processors. STRESS has the flags of test/stress, such as "-for 1h".
+stress:
+	@GOGC=300 go run $(FLAGS) ./test/stress -build "$(FLAGS) -toolexec=$(CURDIR)/.ci/toolexec" $(STRESS) $(PACKAGES)
 
 lint:
 	go vet $(FLAGS) ./...

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"iter"
+	"math/rand/v2"
+	"time"
+)
+
+// procs are the values of GOMAXPROCS. Each round has the next one.
+var procs = []int{1, 2, 16}
+
+const (
+	quickTime = time.Second           // a test that needs less CPU time is quick
+	tinyTime  = 50 * time.Millisecond // and one that needs less than this is tiny
+	tinyRuns  = 5                     // of a tiny test in each round
+
+	slowTimePerRound = 250 * time.Millisecond // what each of the other tests may use, on average
+	sequentialShare  = 0.1                    // of these runs, for a test without goroutines
+)
+
+// batch is what one process runs: tests of one package.
+type batch struct {
+	tests []*test
+	count int // runs of each test
+	procs int // GOMAXPROCS
+}
+
+// runsPerRound returns how often a test runs in a round, on average. A test without goroutines can still depend on the
+// order of a map, or on an earlier test.
+func (t *test) runsPerRound() float64 {
+	runs := 1.0
+	if t.cpuTime >= quickTime {
+		runs = slowTimePerRound.Seconds() / t.cpuTime.Seconds()
+	}
+	switch {
+	case !t.startsGoroutines:
+		return runs * sequentialShare
+	case t.cpuTime < tinyTime:
+		return tinyRuns
+	}
+	return runs
+}
+
+// rounds yields the batches of one round after the other, until ctx ends.
+func rounds(ctx context.Context, tests []*test) iter.Seq[batch] {
+	return func(yield func(batch) bool) {
+		// The random start spreads the rare tests over the rounds, and so over the values of GOMAXPROCS.
+		for _, t := range tests {
+			t.credit = rand.Float64()
+		}
+		for round := 0; ctx.Err() == nil; round++ {
+			for _, b := range nextRound(tests, procs[round%len(procs)]) {
+				if !yield(b) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// nextRound returns the batches of the tests that are due, in random order.
+func nextRound(tests []*test, procs int) (batches []batch) {
+	type key struct {
+		pkg   *testPackage
+		count int
+	}
+	due := map[key][]*test{}
+	for _, t := range tests {
+		t.credit += t.runsPerRound()
+		if count := int(t.credit); count > 0 {
+			t.credit -= float64(count)
+			due[key{t.pkg, count}] = append(due[key{t.pkg, count}], t)
+		}
+	}
+	for k, tests := range due {
+		batches = append(batches, batch{tests: tests, count: k.count, procs: procs})
+	}
+	rand.Shuffle(len(batches), func(i, j int) { batches[i], batches[j] = batches[j], batches[i] })
+	return batches
+}
