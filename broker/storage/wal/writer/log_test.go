@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,9 +26,10 @@ func clock() func() time.Time {
 	return func() time.Time { return now }
 }
 
+// counter returns a source of generations. The committer and the maintenance goroutine may call it at the same time.
 func counter(start uint64) func() uint64 {
-	rng := rand.New(rand.NewPCG(start, 7))
-	return rng.Uint64
+	var calls atomic.Uint64
+	return func() uint64 { return rand.NewPCG(start, calls.Add(1)).Uint64() }
 }
 
 func testOptions(fsys vfs.FS, dir string, seed uint64) Options {

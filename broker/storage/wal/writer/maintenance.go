@@ -18,10 +18,12 @@ func (l *Log) runMaintenance() {
 	for {
 		select {
 		case <-l.quit:
-			return
 		case <-l.failed:
-			return
 		case <-l.maintenanceWake:
+		}
+		// A select chooses at random if a wakeup is pending too.
+		if l.isStopping() {
+			return
 		}
 		err := l.maintainFiles()
 		l.preparingSince.Store(0)
