@@ -356,8 +356,8 @@ func TestStartRefuses(t *testing.T) {
 		}
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := Start(gone, testOptions(disk, false)); err != nil && !errors.Is(err, context.Canceled) {
-			t.Fatalf("start with a canceled context: %v", err)
+		if _, err := Start(gone, testOptions(disk, false)); !errors.Is(err, context.Canceled) {
+			t.Fatalf("Start with a canceled context returns %v, want %v", err, context.Canceled)
 		}
 	})
 }

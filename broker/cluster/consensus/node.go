@@ -61,6 +61,10 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 		return nil, errors.New(
 			"start controller quorum: the Raft member ID is 0; the data directory's identity is not set")
 	}
+	// The select below may choose either case if the node catches up at once.
+	if err := ctx.Err(); err != nil {
+		return nil, fmt.Errorf("start controller quorum: %w", err)
+	}
 	o.setDefaults()
 	n := &Node{
 		opts: o, logger: o.Logger,
