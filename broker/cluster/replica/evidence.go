@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/inventory"
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // This file translates what an elected replica knows into the arguments of inventory.Resolve.
@@ -41,6 +42,7 @@ func (s *Survey) describe(a Assignment) inventory.Evidence {
 	e.Unread.IsAwaited = s.LacksSurvivor
 	all := s.listSummaries()
 	for _, o := range all {
+		invariants.Check(o.CheckInvariants)
 		if o.State == Scanning || o.State == Legacy {
 			e.Unread.IsPending = e.Unread.IsPending || o.State == Scanning
 			continue

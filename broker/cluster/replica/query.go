@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/internal/binread"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // Any replica, whatever its role, responds to four queries about its log. They are sent as resync requests with a
@@ -99,6 +100,7 @@ func (rl *replicatedLog) summaryLocked() Summary {
 	if s.State == Unverified && rl.m.isEndUnknown(rl.id) {
 		s.State = RolledBack
 	}
+	invariants.Check(s.CheckInvariants)
 	return s
 }
 

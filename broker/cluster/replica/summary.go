@@ -1,6 +1,10 @@
 package replica
 
-import "chronik.dev/chronik/broker/storage/logstate"
+import (
+	"fmt"
+
+	"chronik.dev/chronik/broker/storage/logstate"
+)
 
 // LogState says how far the offsets in a Summary can be trusted. Within one process, a replica moves like this:
 //
@@ -70,6 +74,24 @@ type Summary struct {
 	LossAccepted bool
 
 	verifiedEpoch int32 // see verification; it is not sent to other nodes
+}
+
+// CheckInvariants checks that the fields relate as the comment of the type says. See package invariants.
+func (s *Summary) CheckInvariants() error {
+	var violation string
+	switch {
+	case s.Start > s.End:
+		violation = "starts after its end"
+	case s.End < s.Expected && !s.State.IsOffline():
+		violation = "lacks offsets, but is not offline"
+	case s.State.IsOffline() && !s.Corrupt:
+		violation = "is offline, but not corrupt"
+	case s.State == Legacy && s.LossAccepted:
+		violation = "has a consent, but is of a release without them"
+	default:
+		return nil
+	}
+	return fmt.Errorf("the summary of a log %s: %+v", violation, *s)
 }
 
 func (s *Summary) lastEpoch() int32 {

@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/invariants"
 	"chronik.dev/chronik/internal/waitlock"
 )
 
@@ -159,6 +160,12 @@ func (o *OfflineLogs) Summary(id ident.TopicPartition) (replica.Summary, bool) {
 	if s == nil {
 		return replica.Summary{}, false
 	}
+	summary := o.summarize(id, s)
+	invariants.Check(summary.CheckInvariants)
+	return summary, true
+}
+
+func (o *OfflineLogs) summarize(id ident.TopicPartition, s *offlineScan) replica.Summary {
 	summary := replica.Summary{
 		Node: o.NodeID, State: replica.Offline, Corrupt: true, LossAccepted: s.lossAccepted.Load(),
 	}
@@ -167,11 +174,11 @@ func (o *OfflineLogs) Summary(id ident.TopicPartition) (replica.Summary, bool) {
 	case <-s.done:
 	default:
 		summary.State = replica.Scanning
-		return summary, true
+		return summary
 	}
 	if s.err != nil {
 		summary.State = replica.OfflineEndUnknown
-		return summary, true
+		return summary
 	}
 	r := s.remains
 	summary.Epochs, summary.Start, summary.End = r.Epochs, r.Start, r.End()
@@ -180,7 +187,7 @@ func (o *OfflineLogs) Summary(id ident.TopicPartition) (replica.Summary, bool) {
 	if r.EndUnknown || o.marks.IsEndUnknown(id) {
 		summary.State = replica.OfflineEndUnknown
 	}
-	return summary, true
+	return summary
 }
 
 // awaitSummary is like Summary, but waits for the scan.

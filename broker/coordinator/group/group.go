@@ -12,6 +12,8 @@
 // Assignments are sent only after Persisted has confirmed them. An expired deadline has no effect until Tick is called.
 package group
 
+import "chronik.dev/chronik/internal/invariants"
+
 // State is the state of a group.
 type State int8
 
@@ -115,6 +117,7 @@ func (g *Group) takeEffects() Effects {
 	e := g.effects
 	g.effects = Effects{}
 	g.shrink()
+	invariants.Check(g.checkInvariants)
 	return e
 }
 

@@ -23,7 +23,7 @@ func TestInvariants(t *testing.T) {
 			if w.g.generation < before {
 				t.Fatalf("generation went from %d to %d", before, w.g.generation)
 			}
-			checkInvariants(t, w.g)
+			checkStep(t, w.g)
 			if waiting := w.waiting(); waiting != len(w.open) {
 				t.Fatalf("%d requests wait, %d are open: %v", waiting, len(w.open), w.open)
 			}

@@ -34,7 +34,7 @@ func TestTranscripts(t *testing.T) {
 			}
 			r.out.Reset()
 			r.command(t, d)
-			checkInvariants(t, r.g)
+			checkStep(t, r.g)
 			if r.out.Len() == 0 {
 				return "nothing\n"
 			}
@@ -267,46 +267,10 @@ func codeName(c Code) string {
 	return name
 }
 
-// checkInvariants checks the invariants that hold between any two steps.
-func checkInvariants(t interface{ Fatalf(string, ...any) }, g *Group) {
-	ids := map[string]bool{}
-	for _, m := range g.members {
-		if ids[m.id] {
-			t.Fatalf("two members %s", m.id)
-		}
-		ids[m.id] = true
-		if m.instance != "" && g.static[m.instance] != m.id {
-			t.Fatalf("static member %s is not known by its instance", m.id)
-		}
-		if m.joinToken != 0 && g.state != PreparingRebalance && g.state != Stable {
-			t.Fatalf("%s waits for a join in %s", m.id, g.state)
-		}
-		if m.syncToken != 0 && g.state != CompletingRebalance {
-			t.Fatalf("%s waits for a sync in %s", m.id, g.state)
-		}
-		if g.state != Dead && m.sessionDeadline == 0 && m.joinToken == 0 && m.syncToken == 0 {
-			t.Fatalf("%s has no session", m.id)
-		}
-	}
-	if (g.leader != "") != (len(g.members) > 0) || (g.leader != "" && !ids[g.leader]) {
-		t.Fatalf("leader %q of members %v", g.leader, ids)
-	}
-	if ((g.state == CompletingRebalance || g.state == Stable) && (len(g.members) == 0 || g.protocol == "")) ||
-		(g.state == Empty && len(g.members) > 0) {
-		t.Fatalf("%s with %d members and protocol %q", g.state, len(g.members), g.protocol)
-	}
-	if (g.joinDeadline != 0) != (g.state == PreparingRebalance) {
-		t.Fatalf("%s with a join deadline of %d", g.state, g.joinDeadline)
-	}
-	for instance, id := range g.static {
-		if !ids[id] {
-			t.Fatalf("instance %s maps to %s, which is not a member", instance, id)
-		}
-	}
-	for id := range g.unsynced {
-		if !ids[id] {
-			t.Fatalf("%s has not synced and is not a member", id)
-		}
+// checkStep checks what must hold between any two steps. A step that returns Effects has checked the invariants itself.
+func checkStep(t interface{ Fatalf(string, ...any) }, g *Group) {
+	if err := g.checkInvariants(); err != nil {
+		t.Fatalf("after the step: %v", err)
 	}
 	if len(g.effects.Joined)+len(g.effects.Synced)+len(g.effects.Persist) > 0 {
 		t.Fatalf("effects were not taken: %+v", g.effects)

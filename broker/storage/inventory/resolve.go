@@ -3,6 +3,8 @@ package inventory
 import (
 	"math"
 	"slices"
+
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // resolver is the state of Resolve.
@@ -66,6 +68,7 @@ func Resolve(e Evidence, consent Consent) Partition {
 	p.addGroups(e.Positions)
 	p.IsAsPlanned = r.isAsPlanned(&p)
 	p.Obstacle = r.findObstacle(&p, kept)
+	invariants.Check(func() error { return p.checkInvariants(consent) })
 	return p
 }
 

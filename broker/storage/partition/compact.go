@@ -15,6 +15,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // CompactOptions configure one run of the cleaner.
@@ -58,11 +59,13 @@ func (p *cleanerProgress) begin(end int64) { p.compactedBelow.Store(max(p.compac
 func (p *cleanerProgress) finish(end int64, expiry compaction.Expiry) {
 	p.cleanedTo = max(p.cleanedTo, end)
 	p.expiry = expiry
+	invariants.Check(p.checkInvariants)
 }
 
 func (p *cleanerProgress) truncate(end int64) {
 	p.compactedBelow.Store(min(p.compactedBelow.Load(), end))
 	p.cleanedTo = min(p.cleanedTo, end)
+	invariants.Check(p.checkInvariants)
 }
 
 // compactionRun is one run of the cleaner.

@@ -9,6 +9,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/invariants"
 	"chronik.dev/chronik/internal/waitlock"
 )
 
@@ -34,7 +35,7 @@ type Log struct {
 	filesMu      waitlock.RWMutex
 	filesWaiters atomic.Int32 // callers of lockFiles
 	// mu guards the in-memory state. Appends and the WAL's callbacks take it, so it is not held during writes.
-	mu sync.Mutex
+	mu invariants.Mutex
 	// cond is signaled when a WAL write completes, an offset moves or the log shuts down. It uses mu.
 	cond sync.Cond
 

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // Open returns the Log for a finished replay. env.WAL must be the resumed WAL. synced is the LSN up to which that WAL
@@ -124,6 +125,9 @@ func newLog(env *Env, st logstate.State, cfg logstate.Config) *Log {
 	}
 	if cfg.Compact {
 		l.tombstoneHorizon = st.CleanedBelow()
+	}
+	if invariants.Enabled {
+		l.mu.Invariants = l.newInvariantCheck()
 	}
 	l.cond.L = &l.mu
 	l.cfg.Store(&cfg)
