@@ -53,14 +53,25 @@ type Node struct {
 	c *casetable.Case
 }
 
-// New returns a node without a log. These words of the case describe the metadata:
-//
-//	replicas=NODES isr=NODES  by default node 1, and all replicas
-//	leader=N epoch=N          by default node 1, in leader epoch 5
-//	unclean=N                 the leader epoch of the last unclean election
-//	fenced=NODES unregistered=NODES
-//	compact internal restoring mirrored  the kind of the topic
-//	history=END history-epoch=N          the archived offsets, and the leader epoch of the last one
+// MetadataWords is the legend of the words that New reads.
+const MetadataWords = `
+# The metadata has the nodes 1, 2 and 3, and the partition t-0. NODES has one digit for each node.
+replicas=NODES      The replicas of t-0; by default node 1.
+isr=NODES           Its ISR; by default all replicas.
+leader=N            Its leader, or -1 for none; by default node 1.
+epoch=N             Its leader epoch; by default 5.
+unclean=N           The leader epoch of its last unclean election.
+fenced=NODES        These nodes are fenced.
+unregistered=NODES  These nodes are not registered.
+compact             The topic is compacted.
+internal            The topic is internal.
+restoring           A restore is filling the topic.
+mirrored            The topic is a mirror of a topic in another cluster.
+history=END         The offsets before END are archived.
+history-epoch=N     The leader epoch of the last archived offset; by default 1.
+`
+
+// New returns a node without a log. The words of the case describe its metadata.
 func New(c *casetable.Case, id int32) *Node {
 	n := &Node{Mem: vfstest.NewMem(1), c: c}
 	n.Faults = vfstest.NewFaulty(n.Mem)
@@ -138,12 +149,15 @@ func (n *Node) OpenStorage() {
 // timestamp is that of all records, in ms.
 const timestamp = 1000
 
-// OpenLog creates the node's replica, with one batch for each offset, and takes a checkpoint. Its words are:
-//
-//	log=1122     the leader epoch of each offset
-//	hw=N         the high watermark, by default the log end
-//	start=N      the log start offset
-//	corrupt=N,N  the offsets whose batches are damaged in the segment file
+// LogWords is the legend of the words that OpenLog reads.
+const LogWords = `
+log=EPOCHS   A log, with one digit for each offset from 0 on. The digit is the leader epoch of the record.
+hw=N         The high watermark of the log; by default its end.
+start=N      The log start offset.
+corrupt=N,N  The batches at these offsets are corrupt in the segment file.
+`
+
+// OpenLog creates the node's replica, with one batch for each offset, and takes a checkpoint.
 func (n *Node) OpenLog(w *casetable.Words) *partition.Log {
 	c := n.c
 	n.OpenStorage()
@@ -192,8 +206,12 @@ func (n *Node) appendRecords(l *partition.Log, epochs string) {
 	}
 }
 
+// ReplicaWords is the legend of the words that ReplicaOptions reads.
+const ReplicaWords = `
+min-isr=N  The setting min.insync.replicas; by default 1.
+`
+
 // ReplicaOptions returns the options of a replica manager that reaches neither another node nor the controller.
-// min-isr=N sets min.insync.replicas.
 func (n *Node) ReplicaOptions() replica.Options {
 	minISR := int(n.c.Int("min-isr", 1))
 	return replica.Options{
@@ -206,8 +224,12 @@ func (n *Node) ReplicaOptions() replica.Options {
 	}
 }
 
-// TakeOffline takes the node's log out of service, as the resyncer does. offline-in-epoch=N is the broker epoch of that
-// time, by default an earlier one than BrokerEpoch.
+// OfflineWords is the legend of the words that TakeOffline reads.
+const OfflineWords = `
+offline-in-epoch=N  The broker epoch in which the log went offline; by default 9. The present broker epoch is 10.
+`
+
+// TakeOffline takes the node's log out of service, as the resyncer does.
 func (n *Node) TakeOffline(l *partition.Log, cause error) {
 	l.TakeOffline(cause)
 	n.c.Must(n.Storage.Checkpoint())

@@ -8,14 +8,26 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 )
 
-// WriteMarks stores the entry of t-0 in datadir.RefillFile. Its words are:
-//
-//	pending=FACT,FACT  a pending refill, with used-end=N; see ParsePending
-//	checked=N          the unclean leader epoch since which the log has all archived records
-//	recovered-end=N    the log end that a recovery has kept
-//	had-history
-//	removed=FIRST-LAST, uploaded=FIRST-LAST, truncated=FIRST-LAST  records of leader epoch 1 that an operator has
-//	removed, has removed from the archive too, or has truncated
+// MarkWords is the legend of the words that WriteMarks reads, and that ReportMarks reports.
+const MarkWords = `
+# The marks are what the node has stored about the refill of t-0.
+pending=FACT,FACT     A refill is pending, with these facts:
+                      plain: none of the following.
+                      holes: the log has damaged batches.
+                      rolled-back: the log has gone back in time, so its end is unknown.
+                      accepts-holes: the log may continue without damaged records that no source has.
+                      accepts-end: the log may continue without an end that no source has.
+                      failed: a refill has found a loss that needs another plan.
+used-end=N            The pending refill knows that the offsets before N were used.
+checked=N             The log has had all archived records since the unclean election in leader epoch N.
+recovered-end=N       A recovery has kept the log up to the end N.
+had-history           The node remembers that the partition has archived offsets.
+removed=FIRST-LAST    An operator has removed these records of leader epoch 1.
+uploaded=FIRST-LAST   Like removed=, and the partition has been uploaded again without them.
+truncated=FIRST-LAST  An operator has truncated these records of leader epoch 1.
+`
+
+// WriteMarks stores the entry of t-0 in datadir.RefillFile.
 func (n *Node) WriteMarks() {
 	c := n.c
 	mark := datadir.Refill{CheckedEpoch: c.Int32("checked", 0), HasHistory: c.Has("had-history")}
