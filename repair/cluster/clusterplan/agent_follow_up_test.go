@@ -32,7 +32,8 @@ func TestFollowUpDoesNotExpireWhileRecordsAreMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a.dropFollowUp(true); file.Exists() != isShort {
-			t.Errorf("a replica is short: %v; the follow-up remains: %v", isShort, file.Exists())
+			t.Errorf("after its expiry, the follow-up exists: %v; want it exactly if records are missing: %v",
+				file.Exists(), isShort)
 		}
 	}
 }

@@ -28,7 +28,8 @@ func TestStallPatienceFollowsTheReplicaLag(t *testing.T) {
 			for _, waited := range []time.Duration{test.patience, test.patience + time.Second} {
 				w.stalledSince = time.Now().Add(-waited)
 				if _, err := w.describeUnserved([]*node{n}); (err != nil) != (waited > test.patience) {
-					t.Errorf("with a lag of %s ms, after %s: %v", test.maxLagMs, waited, err)
+					t.Errorf("with a lag of %s ms, describeUnserved after %s returned %v; want an error only after %s",
+						test.maxLagMs, waited, err, test.patience)
 				}
 			}
 		})
@@ -39,7 +40,7 @@ func TestStallPatienceFollowsTheReplicaLag(t *testing.T) {
 func TestLostNodeWithoutAddress(t *testing.T) {
 	for nodes, want := range map[string]bool{"aa": true, "aa-": false} {
 		if got := newTestPlanner(nodes, Choice{Lost: []int32{3}}).goal("").HasLostNodes; got != want {
-			t.Errorf("with the nodes %s, HasLostNodes is %v", nodes, got)
+			t.Errorf("with the nodes %s, HasLostNodes is %v; want %v", nodes, got, want)
 		}
 	}
 }

@@ -71,11 +71,11 @@ func TestChooseBranch(t *testing.T) {
 			}
 			for _, n := range p.nodes {
 				if n.isDropped != slices.Contains(test.dropped, n.id()) {
-					t.Errorf("%s: isDropped is %v", n, n.isDropped)
+					t.Errorf("%s: isDropped is %v; want the dropped nodes %v", n, n.isDropped, test.dropped)
 				}
 			}
 			if loss := p.tally.rest.Total; (loss == finding.LossUnknown) != (test.dropped != nil) {
-				t.Errorf("the stated loss is %d", loss)
+				t.Errorf("the stated loss is %d; want an unknown one exactly if the plan drops a node", loss)
 			}
 		})
 	}
