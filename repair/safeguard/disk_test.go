@@ -26,26 +26,42 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// The tables of this package describe a log as its batches, such as 0-4,5-9/10-14. A slash begins a segment. A batch
-// may end with a letter:
-//
-//	x  it is corrupt
-//	e  it is a placeholder without records
-//	m  it is a transaction marker
-//	t  it is part of a transaction
-//	o  it has other records than the usual ones at these offsets
-//	c  compaction has kept only its first record
-//	s  its base offset, which the CRC does not cover, is too high by one
-//
-// The directory of the plan is /data, and its log is topics/t-0. These words describe it:
-//
-//	files=LOG      the segments
-//	wal=FRAME,...  the frames after the checkpoint: a batch, bulk@BATCH, truncate@N, restart@N, delete@N, clean@N,
-//	               drop or open
-//	parked=FRAME,...  the same for the parked frames of an offline partition
-//	end=N start=N  the offsets in the checkpoint; by default those of the files
-//	no-checkpoint, unlisted, no-id  the checkpoint, its entry for t-0 or the file with the topic ID is missing
-//	other=LOG      a further log in backup/t-0, or in other-dir=PATH
+// logWords is the legend of the segments of a log, which writeLog writes.
+const logWords = `
+files=LOG  The segments of t-0. A LOG lists the offsets of its batches, such as 0-4,5-9/10-14. A slash begins a
+           segment. A batch may end with a letter:
+           x: it is corrupt.
+           e: it is a placeholder without records.
+           m: it is a transaction marker.
+           t: it is part of a transaction.
+           o: it has other records than the usual ones at these offsets.
+           c: compaction has kept only its first record.
+           s: its base offset, which the CRC does not cover, is too high by one.
+indexed    The segments have offset indexes.
+bad-index  The segments have offset indexes whose entries point into the middle of the batches.
+`
+
+// diskWords is the legend of the words that writeNode reads.
+const diskWords = logWords + `
+# The directory of the plan is /data, and its log is topics/t-0. A PATH is relative to /data.
+wal=FRAME,...          The frames of t-0 in the WAL after the checkpoint. A frame is a batch as in files=, or:
+                       bulk@BATCH: a bulk write, whose records are only in the segment.
+                       truncate@N: the log is truncated to the end N.
+                       restart@N: the log becomes empty, and starts at N.
+                       delete@N: the records before N are deleted.
+                       clean@N: compaction replaces the segment with the base offset N.
+                       drop: the partition is deleted.
+                       open: the partition is created.
+parked=FRAME,...       The parked frames of t-0, in the notation of wal=.
+start=N                The log start in the checkpoint; by default 0.
+end=N                  The log end in the checkpoint; by default the end of the segments.
+checkpoint-topic=NAME  The checkpoint has this name for the topic, and so expects another directory.
+no-checkpoint          The checkpoint is missing.
+unlisted               The checkpoint has no entry for t-0.
+no-id                  The file with the topic ID is missing.
+other=LOG              The segments of a further log, in the notation of files=.
+other-dir=PATH         The directory of that log; by default backup/t-0.
+`
 
 const dataDir = "/data"
 
@@ -125,8 +141,7 @@ func (d *disk) encodeBatch(text string) []byte {
 	return raw
 }
 
-// writeLog writes the segments of a log, and returns its end. With the word "indexed", each batch has an entry in the
-// offset index. With "bad-index", those entries point into the middle of the batches.
+// writeLog writes the segments of a log, and returns its end.
 func (d *disk) writeLog(dir, log string) (end int64) {
 	isIndexed, isIndexBad := d.Has("indexed"), d.Has("bad-index")
 	for segmentText := range strings.FieldsFuncSeq(log, func(r rune) bool { return r == '/' }) {

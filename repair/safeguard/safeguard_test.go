@@ -16,19 +16,42 @@ import (
 	kafkadir "chronik.dev/chronik/walinspect/kafka/logdir"
 )
 
-// checkChange reports what the check says about the change of a case. disk_test.go has the words for the files. The
-// words for the change and its plan are:
-//
-//	remove=PATH               a directory that is removed
-//	new-files= new-wal= new-parked= new-other=  what the edits leave
-//	quarantine                the edited files move to quarantine/
-//	damaged-frame=BATCH       a frame of the WAL is corrupt
-//	unreadable=PATH           the disk fails to read the files with this part in their path
-//	removed-earlier=FIRST-LAST  an earlier plan has removed these records, with by-truncation from the end of the log
-//	loss=FIRST-LAST           a stated loss of t-0, or of loss-topic=NAME, loss-partition=N, loss-by-id or raft-loss
-//	claim=FIRST-LAST          a claim for topics/t-0, or for of=PATH, with copy=PATH or on-replicas
-//	consent                   the plan needs the consent of the operator
-//	replicas=NODES history=FIRST-LAST no-topic unusable-raft  the metadata
+// changeLegend is the legend of the tables that checkChange decides.
+var changeLegend = casetable.Legend{
+	Words: diskWords + `
+damaged-frame=BATCH         The frame of this batch in the WAL is corrupt.
+unreadable=TEXT             The disk fails to read the files that have TEXT in their path.
+removed-earlier=FIRST-LAST  An earlier plan has removed these records.
+by-truncation               That plan has removed them by truncating the log.
+# The metadata:
+replicas=NODES              The replicas of t-0, with one digit for each node; by default node 1, which owns /data.
+history=FIRST-LAST          These offsets of t-0 are archived.
+no-topic                    The metadata lacks the topic.
+unusable-raft               The Raft state, from which the metadata is read, is not usable.
+# The change:
+remove=PATH                 The change removes this directory.
+new-files=LOG               Its edits leave this in place of files=.
+new-wal=FRAME,...           Its edits leave this in place of wal=.
+new-parked=FRAME,...        Its edits leave this in place of parked=.
+new-other=LOG               Its edits leave this in place of other=.
+quarantine                  The edited files move to quarantine/.
+whole-batches               The edits begin and end between batches, and not at the first and the last changed byte.
+# The plan:
+loss=FIRST-LAST             The plan states the loss of these records of t-0. FIRST- is a loss with an unknown end.
+loss-topic=NAME             The stated loss names this topic in place of t.
+loss-partition=N            The stated loss names this partition in place of 0.
+loss-by-id                  The stated loss also has the topic ID of t.
+raft-loss                   The stated loss is one of Raft entries, and not of records.
+claim=FIRST-LAST            The plan claims that these records of a log may be removed.
+of=PATH                     The log that the claim is about; by default topics/t-0.
+copy=PATH                   The claim says that this log also has the records.
+on-replicas                 The claim says that other replicas have the records.
+consent                     The plan is applied only with the consent of the operator.
+`,
+	Results: verdictResults,
+}
+
+// checkChange reports what the check says about the change of a case.
 func checkChange(c *casetable.Case) {
 	before := newDisk(c)
 	after := before.clone()
@@ -109,6 +132,15 @@ func setMetadata(c *casetable.Case, v *view) {
 	}
 }
 
+// verdictResults explains what reportVerdict reports.
+const verdictResults = `
+accepted           The plan accounts for every record that the change removes.
+offsets A to B     The check rejects the change, because it removes these records and the plan does not account for
+                   them. "of PATH" names another log than topics/t-0, and parentheses give a reason.
+offsets from A on  The same for a log whose end is unknown.
+fails              The check returns another error.
+`
+
 func reportVerdict(c *casetable.Case, checker *checker) {
 	err := checker.run()
 	c.Must(checker.locks.Close())
@@ -127,14 +159,14 @@ func reportVerdict(c *casetable.Case, checker *checker) {
 
 // runInVariants runs a table without offset indexes, with intact ones, with damaged ones, and with edits that begin and
 // end between batches. None of that may change a result.
-func runInVariants(t *testing.T, table string, decide func(*casetable.Case)) {
+func runInVariants(t *testing.T, legend casetable.Legend, table string, decide func(*casetable.Case)) {
 	for _, word := range []string{"", "indexed", "bad-index", "whole-batches"} {
-		casetable.Run(t, strings.ReplaceAll(table, " => ", " "+word+" => "), decide)
+		casetable.Run(t, legend, strings.ReplaceAll(table, " => ", " "+word+" => "), decide)
 	}
 }
 
 func TestRemovedLogs(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, changeLegend, `
 # The stated loss must cover every record, in the files and in the WAL.
 files=0-4/5-9 remove=topics/t-0 => offsets 0 to 9
 files=0-4/5-9 remove=topics/t-0 loss=0-9 => accepted
@@ -192,7 +224,7 @@ files=0-9 history=0-9 remove=topics/t-0 remove=raft => offsets 0 to 9
 }
 
 func TestClaims(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, changeLegend, `
 # A claim without a copy needs a consent, and covers only its offsets.
 files=0-9 remove=topics/t-0 claim=0-9 => offsets 0 to 9 (the plan does not ask for consent)
 files=0-9 remove=topics/t-0 claim=0-9 consent => accepted
@@ -227,7 +259,7 @@ files=0-4 wal=5-9 other=0-4,5-9 remove=backup claim=0-9 of=backup/t-0 copy=topic
 files=5-9 start=5 other=0-4,5-9 remove=backup claim=0-9 of=backup/t-0 copy=topics/t-0 => accepted
 files=5-9 start=4 other=0-4,5-9 remove=backup claim=0-9 of=backup/t-0 copy=topics/t-0 => offsets 0 to 9 of backup/t-0 (topics/t-0 lacks offsets 4 to 4)
 `, checkChange)
-	runInVariants(t, `
+	runInVariants(t, changeLegend, `
 # A copy that has grown separately has the same offsets, but another last batch. Compaction is no such difference.
 files=0-4,5-9 other=0-4,5-9,10-14o/15-19o remove=topics/t-0 claim=0-9 copy=backup/t-0 => accepted
 files=0-4,5-9 other=0-4,5-9o,10-14/15-19 remove=topics/t-0 claim=0-9 copy=backup/t-0 => offsets 0 to 9 (backup/t-0 has other records at offset 9)
@@ -241,7 +273,7 @@ files=0-4,5-9 other=0-4,5-9o remove=topics/t-0 claim=0-4 loss=5-9 copy=backup/t-
 }
 
 func TestEditedSegments(t *testing.T) {
-	runInVariants(t, `
+	runInVariants(t, changeLegend, `
 # Each intact record that an edit removes or overwrites must be stated.
 files=0-4,5-9,10-14 new-files=0-4 => offsets 5 to 14
 files=0-4,5-9,10-14 new-files=0-4 loss=5-14 => accepted
@@ -270,7 +302,7 @@ files=0-4,70-71/12-14 end=99 new-files=0-4/12-14 => accepted
 files=0-4,5-9,70-71 end=99 new-files=0-4 => offsets 5 to 9
 files=0-4,7-9/12-14 new-files=0-4/12-14 => offsets 7 to 9
 `, checkChange)
-	casetable.Run(t, `
+	casetable.Run(t, changeLegend, `
 # The records may stay elsewhere: in new bytes, in another segment, in the WAL or in the history.
 files=0-4 new-files=0-4,5-9 => accepted
 files=0-4,5-9 new-files=0-4/5-9 => accepted
@@ -311,12 +343,13 @@ files=0-9 new-files= quarantine unlisted unreadable=/wal/0 no-topic => accepted
 files=0-9 new-files= quarantine checkpoint-topic=u => accepted
 other=0-9 new-other= quarantine => offsets 0 to 9 of backup/t-0
 
+# An edit of a segment that cannot be read is not accepted.
 files=0-4,5-9 new-files=0-4 unreadable=t-0/0 => fails
 `, checkChange)
 }
 
 func TestEditedWAL(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, changeLegend, `
 # The records of the WAL must stay there, reach the files or the history, or be stated.
 files=0-4 wal=5-6,7-9 new-wal=5-6,7-9 => accepted
 files=0-4 wal=5-6,7-9 new-wal=5-6 => offsets 7 to 9 (they are in the WAL)
@@ -346,9 +379,17 @@ unlisted wal=open,0-4 new-wal= no-topic unusable-raft => offsets 0 to 4 (they ar
 `, checkChange)
 }
 
+var kafkaLogStartLegend = casetable.Legend{
+	Words: logWords + `
+start=N  The log start offset of t-0 in Kafka's checkpoint file.
+`,
+	Results: verdictResults,
+}
+
 // TestKafkaLogStart removes the log t-0 from a log directory of Apache Kafka.
 func TestKafkaLogStart(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, kafkaLogStartLegend, `
+# The records before the log start were deleted on purpose, so they do not count.
 files=0-9 start=0 => offsets 0 to 9 of t-0
 files=0-9 start=9 => offsets 9 to 9 of t-0
 files=0-9 start=10 => accepted
@@ -360,13 +401,32 @@ files=0-9 start=10 => accepted
 	})
 }
 
+var nestedNodeLegend = casetable.Legend{
+	Words: `
+# The directory of the plan is /, and the other node has /data.
+remove=PATH  The change removes this directory.
+edit=PATH    The change edits this file.
+running      The other node is running, and holds the lock of /data.
+`,
+	Results: `
+accepted      Check allows the change.
+locked until the change is made  Check holds the lock of /data until the caller closes its result.
+in use        Check returns vfs.ErrLocked.
+rejected      Check returns ErrUnstatedLoss.
+stays locked  Check has not released the lock. No case expects this.
+`,
+}
+
 // TestNestedNode changes the empty data directory of another node, which is inside the directory of the plan.
 func TestNestedNode(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, nestedNodeLegend, `
+# The directory of another node is removed only under its lock.
 remove=data => accepted; locked until the change is made
 remove=data running => in use
 remove=data/raft => accepted; locked until the change is made
 remove=data/raft running => in use
+
+# A plan may edit no file of another node. A file outside that node's directory needs no lock.
 edit=data/raft/file => rejected
 edit=data/raft/file running => in use
 edit=file running => accepted

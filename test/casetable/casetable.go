@@ -1,12 +1,14 @@
 // Package casetable runs tables of decisions, in which each line is one case:
 //
-//	# A comment gives the rule that the following cases show.
+//	# A sentence states the rule that the following cases show. A blank line ends the group.
 //	WORD KEY=VALUE | WORD... | WORD... => RESULT
 //
-// The words before the first bar describe the situation. Each further group describes one item, such as a node. The
-// test reads the words, asks the code for its decision, and reports it in parts, which are joined by "; ". A case that
-// reports no part has the result "nothing". A word that the test has not read fails the case, so that a misspelled one
-// cannot go unnoticed.
+// The words before the first bar describe the situation. The words after each bar describe one item, such as a node.
+// The test reads the words, asks the code for its decision, and reports it in parts, which are joined by "; ".
+//
+// Each table has a Legend, which explains its words and its results. A case fails if its group has no sentence, if the
+// legend lacks one of its words, or if the test has not read one of them. A failure prints the case, the sentence and
+// the entries of the legend that the case needs.
 package casetable
 
 import (
@@ -29,39 +31,97 @@ type Case struct {
 }
 
 // Run runs each case of a table as a subtest in virtual time.
-func Run(t *testing.T, table string, decide func(*Case)) {
+func Run(t *testing.T, legend Legend, table string, decide func(*Case)) {
 	t.Helper()
-	for line := range strings.Lines(table) {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		input, want, isCase := strings.Cut(line, "=> ")
-		if !isCase {
-			t.Fatalf("the line %q has no result", line)
-		}
-		t.Run(strings.TrimSpace(input), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runCase(t, input, want, decide) })
+	rows, err := parseTable(table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range rows {
+		t.Run(r.input, func(t *testing.T) {
+			// The explanation also follows a failure that decide reports itself.
+			defer func() {
+				if t.Failed() {
+					t.Log(r.explain(legend))
+				}
+			}()
+			synctest.Test(t, func(t *testing.T) {
+				for _, failure := range r.run(t, legend, decide) {
+					t.Errorf("the case fails, because %s", failure)
+				}
+			})
 		})
 	}
 }
 
-func runCase(t *testing.T, input, want string, decide func(*Case)) {
-	var groups []*Words
-	for text := range strings.SplitSeq(input, "|") {
-		list := strings.Fields(text)
-		groups = append(groups, &Words{t: t, list: list, unread: slices.Clone(list)})
+// row is the text of a case.
+type row struct {
+	rule        string // the sentences above its group
+	input, want string
+}
+
+func parseTable(table string) ([]row, error) {
+	var rows []row
+	var rule []string
+	var isAfterCase bool
+	for line := range strings.Lines(table) {
+		line = strings.TrimSpace(line)
+		sentence, isComment := strings.CutPrefix(line, "#")
+		input, want, hasResult := strings.Cut(line, "=> ")
+		switch {
+		case line == "":
+			rule = nil
+		case isComment:
+			if isAfterCase {
+				rule = nil
+			}
+			rule = append(rule, strings.Fields(sentence)...)
+		case hasResult:
+			rows = append(rows, row{rule: strings.Join(rule, " "), input: strings.TrimSpace(input), want: want})
+		default:
+			return nil, fmt.Errorf("the line %q has no result", line)
+		}
+		isAfterCase = !isComment
 	}
-	c := &Case{T: t, Words: groups[0], Items: groups[1:]}
+	return rows, nil
+}
+
+// run calls decide, and returns the failures of the case.
+func (r row) run(t *testing.T, legend Legend, decide func(*Case)) (failures []string) {
+	if r.rule == "" {
+		failures = append(failures, "the group has no sentence; state its rule in a line that begins with #")
+	}
+	var all []*Words
+	for text := range strings.SplitSeq(r.input, "|") {
+		list := strings.Fields(text)
+		all = append(all, &Words{t: t, list: list, unread: slices.Clone(list)})
+	}
+	c := &Case{T: t, Words: all[0], Items: all[1:]}
 	decide(c)
-	for _, w := range groups {
+	for _, w := range all {
+		for _, word := range w.list {
+			if legend.findEntries(word) == "" {
+				failures = append(failures, fmt.Sprintf("the legend has no entry for the word %q", word))
+			}
+		}
 		if len(w.unread) > 0 {
-			t.Errorf("the test has not read the words %q", w.unread)
+			failures = append(failures, fmt.Sprintf("the test has not read the words %q", w.unread))
 		}
 	}
-	if got := cmp.Or(strings.Join(c.result, "; "), "nothing"); got != want {
-		t.Errorf("%s\n got: %s\nwant: %s", input, got, want)
+	switch got := cmp.Or(strings.Join(c.result, "; "), legend.Default); {
+	case got == "":
+		failures = append(failures, "the case has reported no result, and the legend has no Default")
+	case got != r.want:
+		failures = append(failures, fmt.Sprintf("the result differs\n got: %s\nwant: %s", got, r.want))
 	}
+	return failures
+}
+
+// explain returns what a reader needs to understand the case.
+func (r row) explain(legend Legend) string {
+	entries := legend.findEntries(strings.Fields(r.input)...)
+	return fmt.Sprintf("the case is:\n# %s\n%s => %s\n\nIts words are:\n%s\nThe results are:\n%s",
+		r.rule, r.input, r.want, entries, strings.TrimSpace(legend.Results))
 }
 
 // Report adds a part to the result.
@@ -84,14 +144,14 @@ func (c *Case) Must(err error) {
 	}
 }
 
-// Words are the words of one group.
+// Words are the words of the situation, or of one item.
 type Words struct {
 	t      *testing.T
 	list   []string
 	unread []string
 }
 
-// Has reports whether the group has a word.
+// Has reports whether a word is present.
 func (w *Words) Has(word string) bool {
 	w.unread = slices.DeleteFunc(w.unread, func(other string) bool { return other == word })
 	return slices.Contains(w.list, word)
@@ -107,7 +167,7 @@ func (w *Words) Values(key string) (values []string) {
 	return values
 }
 
-// Value returns the value of KEY=VALUE, or otherwise if the group lacks the key.
+// Value returns the value of KEY=VALUE, or otherwise if the key is absent.
 func (w *Words) Value(key, otherwise string) string {
 	return append(w.Values(key), otherwise)[0]
 }

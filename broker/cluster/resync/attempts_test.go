@@ -13,27 +13,44 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// These tables are about a single attempt to resync a replica. cluster_test.go has their words.
+// These tables are about a single attempt to resync a replica.
 
 // task returns the task for the node's replica, with a copy of the metadata that the case may change.
 func (n *testNode) task() resyncTask {
 	return resyncTask{id, "t-0", new(*n.Topic), new(*n.Partition)}
 }
 
-// TestAttemptIsDue reports whether a round resyncs a replica. pause=MS remains of the backoff after an attempt in
-// leader epoch 5, or in last-epoch=N. With "renamed", the directory does not have the name of the topic yet. With
-// "beside-due", the round also has a task for another partition, which is due.
+var attemptIsDueLegend = casetable.Legend{
+	Words: clusterWords + `
+pause=MS      This much remains of the pause after the last attempt.
+last-epoch=N  The leader epoch of the last attempt; by default 5.
+task-epoch=N  The leader epoch of the task; by default the present one.
+renamed       The directory of the replica does not have the name of the topic yet.
+beside-due    The round also has a task for another partition, which is due.
+`,
+	Results: `
+resynced                The round resyncs the replica.
+not resynced            The round leaves the replica offline.
+remembers its failures  The earlier attempts still count after the resync. No case expects this.
+`,
+	Default: "not resynced",
+}
+
+// TestAttemptIsDue reports whether a round resyncs a replica.
 func TestAttemptIsDue(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, attemptIsDueLegend, `
+# The pause after an attempt holds until it has passed, or until the leader epoch changes.
 replicas=12 isr=1 fenced=2 | log=11 offline => resynced
-replicas=12 isr=1 fenced=2 pause=1 | log=11 offline => nothing
-replicas=12 isr=1 fenced=2 pause=1 beside-due | log=11 offline => nothing
+replicas=12 isr=1 fenced=2 pause=1 | log=11 offline => not resynced
+replicas=12 isr=1 fenced=2 pause=1 beside-due | log=11 offline => not resynced
 replicas=12 isr=1 fenced=2 pause=1 last-epoch=4 | log=11 offline => resynced
-replicas=12 isr=1 fenced=2 renamed | log=11 offline => nothing
-replicas=12 isr=1 fenced=2 renamed | log=11 offline at-startup => nothing
+
+# A resync waits until the directory has the name of its topic.
+replicas=12 isr=1 fenced=2 renamed | log=11 offline => not resynced
+replicas=12 isr=1 fenced=2 renamed | log=11 offline at-startup => not resynced
 
 # A task from an earlier leader epoch must not act on the summaries of the present one.
-replicas=12 isr=1 fenced=2 task-epoch=4 | log=11 offline => nothing
+replicas=12 isr=1 fenced=2 task-epoch=4 | log=11 offline => not resynced
 `, func(c *casetable.Case) {
 		n := newCluster(c)
 		task := n.task()
@@ -58,10 +75,26 @@ replicas=12 isr=1 fenced=2 task-epoch=4 | log=11 offline => nothing
 	})
 }
 
-// TestChoiceOfMethod reports how node 1 resyncs its replica after failures=N failures of its own. The summary of node 2
-// has the state in says=STATE.
+var choiceOfMethodLegend = casetable.Legend{
+	Words: clusterWords + `
+failures=N  This many attempts have failed for which the leader is not to blame.
+says=STATE  The replica.LogState in the summary of node 2.
+`,
+	Results: `
+copied              The replica is resynced by copying from the leader.
+assembled           The log is rebuilt from the intact batches of the replicas.
+from scratch        The replica is emptied, and must fetch all records again.
+waits               The attempt is postponed.
+leader unavailable  The attempt fails, because the leader cannot supply the records.
+registers           Node 1 registers again, which reports its damaged replica to the controller.
+blocked: OBSTACLE   The replica waits with this replica.Obstacle.
+incident            The follower has an entry about an offline replica in its incident log.
+`,
+}
+
+// TestChoiceOfMethod reports how node 1 resyncs its replica.
 func TestChoiceOfMethod(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, choiceOfMethodLegend, `
 # A follower tries the cheapest method first, and discards its files last.
 replicas=12 leader=2 isr=2 | log=111 corrupt=1 offline | log=111 => copied
 replicas=12 leader=2 isr=2 failures=1 | log=111 corrupt=1 offline | log=111 => assembled
@@ -124,10 +157,18 @@ replicas=12 isr=1 says=scanning | log=111 corrupt=1 offline | log=111 => waits
 	})
 }
 
-// TestRebuildKeepsDisplacedRecords reports the folder in which a rebuild keeps the old bytes. The damaged batches alone
-// go to evidence/, and whole files to quarantine/.
+var displacedRecordsLegend = casetable.Legend{
+	Words: clusterWords,
+	Results: `
+evidence    Only the damaged batches are kept, in evidence/.
+quarantine  The whole files are kept, in quarantine/.
+`,
+}
+
+// TestRebuildKeepsDisplacedRecords reports the folder in which a rebuild keeps the old bytes.
 func TestRebuildKeepsDisplacedRecords(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, displacedRecordsLegend, `
+# A rebuild keeps the whole files only if they may have other records than the archive.
 | log=1111 corrupt=2 offline | archive log=1111 => evidence
 | log=1111 corrupt=2 offline | archive log=1111 start=1 => evidence
 | log=1111 corrupt=2 offline | archive log=1111 start=1 displaced=0-0 => quarantine

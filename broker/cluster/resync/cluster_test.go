@@ -27,20 +27,8 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// The tables of this package are about node 1. A case has the metadata and the marks of node 1, followed by one item
-// for each of the nodes 1, 2 and so on. Package barenode has the words for these. An item may also have:
-//
-//	offline  the log has been taken offline; with "in-gap", because it has records that its leader has discarded
-//	         With "at-startup", only its checkpoint describes it, and the stored high watermark in stored=N.
-//	late     the node is unreachable for the first five seconds
-//	has-led  the node has led since its startup, without a comparison with the other replicas
-//	skip=N   it has skipped the offsets from its log end up to this one, in leader epoch 2
-//	damaged  the log is open, and a read has found corruption
-//
-// A last item with the word "archive" describes the archive; see fakeArchive. "source" gives the node an empty archive,
-// and "unreadable-archive" one whose store fails.
-//
-// The metadata never changes. What node 1 asks of the controller is only reported.
+// The tables of this package are about node 1. The metadata never changes. What node 1 asks of the controller is only
+// reported.
 
 var id = barenode.ID
 
@@ -82,12 +70,16 @@ func (f fakeController) Reregister() bool {
 
 func (fakeController) RequestEpochCheck() {}
 
-// fakeArchive offers the log of its item. Package refill decides how an offer relates to a log, so a case states that:
-//
-//	keep=N                the records of the log from this offset on give way
-//	used=N                the offsets before this one were used
-//	displaced=FIRST-LAST  the log may have other records than its history here
-//	replaces              the log must take all offered offsets
+// archiveWords is the legend of the words that newFakeArchive reads, in addition to those of its log.
+const archiveWords = `
+archive               This last item is not a node. It is the log in the archive.
+keep=N                The records of the replica from this offset on give way to the archive.
+used=N                The archive knows that the offsets before N were used; by default those of its log.
+displaced=FIRST-LAST  The replica may have other records than the archive at these offsets.
+replaces              The replica must take all offered offsets, and not only those that it lacks.
+`
+
+// fakeArchive offers the log of its item. Package refill decides how an offer relates to a log, so a case states that.
 type fakeArchive struct {
 	remains *rebuild.Remains
 	facts   refill.Offer
@@ -154,6 +146,12 @@ func (p pipe) Close() error {
 	return nil
 }
 
+// clusterWords is the legend of the words that newCluster reads. The marks are those of node 1.
+const clusterWords = nodeWords + barenode.MarkWords + archiveWords + `
+source              Node 1 has an archive without records.
+unreadable-archive  Node 1 has an archive whose store fails.
+`
+
 // newCluster sets the nodes of a case up, and returns node 1.
 func newCluster(c *casetable.Case) *testNode {
 	items := c.Items
@@ -188,6 +186,19 @@ func newCluster(c *casetable.Case) *testNode {
 	}
 	return first
 }
+
+// nodeWords is the legend of the words that newTestNode reads.
+const nodeWords = barenode.MetadataWords + barenode.LogWords + barenode.OfflineWords + `
+# The items are the nodes 1, 2 and so on, each with its log. A node without an item is down.
+damaged     The log is open, and a read has found corruption.
+offline     The log has been taken offline.
+in-gap      The log is offline because it has records that its leader has discarded.
+at-startup  The log was offline at the startup, so only its checkpoint describes it.
+stored=N    The stored high watermark of that log, after a record of leader epoch 1.
+late        The node is unreachable for the first five seconds.
+has-led     The node has led since its startup, without a comparison with the other replicas.
+skip=N      The log has skipped the offsets from its end up to N, in leader epoch 2.
+`
 
 func newTestNode(c *casetable.Case, nodeID int32, w *casetable.Words) *testNode {
 	n := &testNode{Node: barenode.New(c, nodeID)}
@@ -251,8 +262,23 @@ func (n *testNode) startReplication(c *casetable.Case, all []*testNode) {
 	c.Cleanup(n.refiller.replication.Manager().Close)
 }
 
-// repair runs the background tasks of node 1 for a while, and reports what has become of its replica. With the word
-// "accept", an operator overrides each obstacle that is reported. With "wait", the tasks run on beside it.
+// repairWords is the legend of the words that repair reads.
+const repairWords = clusterWords + `
+full-disk  The disk of node 1 has no free space beyond its reserve.
+scrub      The scrubber of node 1 runs.
+accept     An operator overrides each obstacle that is reported.
+wait       The tasks run on after an obstacle is reported. By default, the case ends there.
+`
+
+// repairLegend is the legend of the tables that repair decides.
+var repairLegend = casetable.Legend{
+	Words: repairWords,
+	Results: replicaResults + `
+blocked: OBSTACLE  The replica has waited with this replica.Obstacle. These parts come first.
+`,
+}
+
+// repair runs the background tasks of node 1 for a while, and reports what has become of its replica.
 func repair(c *casetable.Case) { newCluster(c).repair(c) }
 
 func (n *testNode) repair(c *casetable.Case) {
@@ -295,6 +321,26 @@ func (n *testNode) repair(c *casetable.Case) {
 	tasks.Wait()
 	n.reportReplica(c)
 }
+
+// replicaResults explains what reportReplica reports.
+const replicaResults = `
+registers                   Node 1 registers again, which reports its damaged replica to the controller.
+hands over to node N        It asks the controller to elect that node.
+records the gap FIRST-LAST  It asks the controller to record these offsets as discarded.
+passes the consent on       Its offline replica tells the others that an operator has accepted a loss.
+offline                     In the end, its replica is offline.
+empty                       In the end, its replica is in service and ends at offset 0.
+log EPOCHS                  In the end, its replica is in service, with this leader epoch at each offset. A "-" is a
+                            deleted offset, a "_" a skipped one, and a "?" one that cannot be read.
+hw N                        It leads, and its high watermark N is before the log end.
+from scratch                The resync has emptied the replica, which must fetch all records again.
+saved FIRST-LAST            A durable file in evidence/ has these truncated records.
+lost FIRST-LAST             The incident log has this loss. 0-0 also stands for the records of a skipped archive.
+lost from N                 The incident log has a loss with an unknown end.
+pending= checked= had-history  The marks on its disk, in the words that describe them in a case.
+unrepaired                  The log serves with corrupt batches that the node could not repair.
+needs a plan                The node has stopped trying, and waits for a repair plan.
+`
 
 func (n *testNode) reportReplica(c *casetable.Case) {
 	n.mu.Lock()

@@ -7,15 +7,29 @@ import (
 	"chronik.dev/chronik/broker/cluster/replica"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/test/barenode"
 	"chronik.dev/chronik/test/casetable"
 )
 
-// cluster_test.go has the words of these tables.
+var offlineSummaryLegend = casetable.Legend{
+	Words: nodeWords + barenode.MarkWords + `
+deleted   The topic has been deleted.
+unlisted  The case is about a further offline partition, which has no files and no entry in the checkpoint.
+`,
+	Results: `
+not offline              The node has no summary of an offline replica.
+reads START to END of N  The replica can be read from START to before END. It had reached the end N.
+hw N                     Its high watermark.
+end unknown              The end that it had reached is only a lower bound.
+looks intact             The summary does not show the damage. No case expects this.
+`,
+}
 
 // TestOfflineSummary reports what the other replicas learn of an offline one. A replica that knows its end is a
-// witness. With "unlisted", the case is about a further partition, which has no files and no entry in the checkpoint.
+// witness.
 func TestOfflineSummary(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, offlineSummaryLegend, `
+# Only an offline replica of an existing topic has such a summary.
 replicas=12 | log=1111 => not offline
 replicas=12 deleted | log=1111 offline => not offline
 replicas=12 | log=1111 hw=2 offline => reads 0 to 4 of 4; hw 2
@@ -58,14 +72,31 @@ replicas=12 unlisted | log= => reads 0 to 0 of 0; hw 0; end unknown
 	})
 }
 
+var scanIsReusedLegend = casetable.Legend{
+	Words: nodeWords + `
+then=EVENT  What happens after the scan:
+            read: a read of the replica succeeds.
+            failed-read: a read fails, because the segment file is gone.
+            files-changed: the node invalidates the scan.
+            topic-created-again: the topic has another Raft index of creation.
+`,
+	Results: `
+reused                The next request gets the same scan.
+not reused            The next request does not get that scan.
+reads a missing file  The read has not failed. No case expects this.
+`,
+	Default: "not reused",
+}
+
 // TestScanIsReused changes one thing after the scan of an offline replica.
 func TestScanIsReused(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, scanIsReusedLegend, `
+# A scan is reused until the files or the topic may have changed.
 | log=11 offline => reused
 then=read | log=11 offline => reused
-then=failed-read | log=11 offline => nothing
-then=files-changed | log=11 offline => nothing
-then=topic-created-again | log=11 offline => nothing
+then=failed-read | log=11 offline => not reused
+then=files-changed | log=11 offline => not reused
+then=topic-created-again | log=11 offline => not reused
 `, func(c *casetable.Case) {
 		n := newTestNode(c, 1, c.Items[0])
 		offline := n.refiller.offline

@@ -16,10 +16,10 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// cluster_test.go has the words of these tables.
+// cluster_test.go has repairLegend.
 
 func TestDamagedLogLeavesTheISRFirst(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # A log that the cluster counts on keeps its files until a registration has taken it out of the ISR.
 replicas=12 leader=2 | log=111 corrupt=1 damaged | log=111 => registers; log 1?1
 replicas=12 leader=2 scrub | log=111 corrupt=1 | log=111 => registers; log 1?1
@@ -47,7 +47,8 @@ replicas=12 leader=2 isr=2 fenced=1 | log=111 corrupt=1 offline | log=111 => off
 }
 
 func TestResyncAsFollower(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
+# A follower gets its committed records back from the leader, if its disk has room for them.
 replicas=12 leader=2 isr=2 | log=1111 corrupt=1 offline | log=1111 => log 1111
 replicas=12 leader=2 isr=2 | log=1111 hw=2 corrupt=1 offline | log=1122 => log 11
 replicas=12 leader=2 isr=2 full-disk | log=1111 corrupt=1 offline | log=1111 => blocked: failing; offline
@@ -78,7 +79,7 @@ replicas=12 leader=2 isr=2 | log=1111 offline in-gap | log=1111 => empty; from s
 }
 
 func TestRebuildAsLeader(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # Another member of the ISR takes over, or else a better replica.
 replicas=12 | log=1111 corrupt=1 offline | log=1111 => hands over to node 2; offline
 replicas=12 isr=1 | log=1111 corrupt=1 offline | log=111 => log 1111
@@ -130,7 +131,7 @@ replicas=12 isr=1 fenced=2 unreadable-archive | log=1111 offline => log 1111
 
 // TestConsentIsUsedLast gives a consent before the sources have been read, or for more than is lost.
 func TestConsentIsUsedLast(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # The consent for a corrupt leader does not cover the records that the archive has, or may have.
 replicas=12 isr=1 accept | log=1111 corrupt=1 damaged | log=1111 corrupt=1 offline => blocked: corrupt-leader; log 1_11; lost 1-1
 replicas=12 isr=1 accept | log=1111 corrupt=1 damaged | log=1111 corrupt=2 offline => blocked: corrupt-leader; log 1111
@@ -147,7 +148,8 @@ pending=accepts-holes unreadable-archive | log=1111 corrupt=1 offline => blocked
 
 // TestShorterReplicaIsOnlyASource has a damaged ISR, and the intact but shorter replica of node 3 outside it.
 func TestShorterReplicaIsOnlyASource(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
+# The shorter replica supplies the records that the others lack.
 replicas=123 isr=1 | log=1111 corrupt=1 offline | log=1111 corrupt=1 offline | log=11 => log 1111
 replicas=123 isr=1 | log=11111 corrupt=1,3 offline | log=11111 corrupt=1,3 offline | log=11 | archive log=1111 => log 11111
 
@@ -158,12 +160,13 @@ replicas=123 isr=1 | log=1111 corrupt=1,2,3 offline | log=1111 corrupt=1,2,3 off
 }
 
 func TestRebuildOnlyReplica(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # Without a source or a mark, the replica waits for a plan.
 | log=1111 corrupt=1 offline => offline
 pending=rolled-back | log=1111 corrupt=1 offline => offline; pending=rolled-back
 mirrored | log=1111 corrupt=1 offline | archive log=1111 => offline
 
+# The archive supplies the damaged records. The log also takes its later records and its log start.
 | log=1111 corrupt=1 offline | archive log=1111 => log 1111
 | log=1111 corrupt=3 offline | archive log=111122 => log 111122
 | log=1111 corrupt=1 offline | archive log=1111 start=2 => log --11
@@ -181,10 +184,26 @@ pending=accepts-end internal | log=1111 corrupt=3 offline => log 111
 `, repair)
 }
 
-// TestFailedAttempts lets the attempts in errors= fail, and reports the pause and the next attempt. "local" is an error
-// for which the leader is not to blame.
+var failedAttemptsLegend = casetable.Legend{
+	Words: clusterWords + `
+errors=KIND,KIND  The errors of the failed attempts:
+                  local: an error for which the leader is not to blame.
+                  leader: the leader cannot supply the records.
+                  full: a write finds the disk full.
+                  space: the attempt does not begin, because it would not fit on the disk.
+`,
+	Results: replicaResults + `
+# These parts come first:
+pause DURATION  The time until the next attempt.
+blocked         The replica is reported as blocked.
+due at once     The next attempt does not wait for the end of the pause.
+`,
+}
+
+// TestFailedAttempts lets some attempts fail, and reports the pause and the next attempt.
 func TestFailedAttempts(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, failedAttemptsLegend, `
+# The pause doubles with each failure, up to a minute. After three local failures, the replica starts from scratch.
 replicas=12 leader=2 isr=2 errors=local | log=1111 corrupt=1 offline | log=1111 => pause 500ms; log 1111
 replicas=12 leader=2 isr=2 errors=local,local | log=1111 corrupt=1 offline | log=1111 => pause 1s; log 1111
 replicas=12 leader=2 isr=2 errors=local,local,local | log=1111 corrupt=1 offline | log=1111 => pause 2s; blocked; empty; from scratch
@@ -225,9 +244,28 @@ replicas=12 leader=2 isr=2 errors=space,space,space | log=1111 corrupt=1 offline
 	})
 }
 
-// TestExtendSummary reports what an offline replica counts on after an offer. The first item is the replica.
+var extendSummaryLegend = casetable.Legend{
+	Words: `
+# The first item is the offline replica, and the second one is the offer of a source.
+log=EPOCHS  The leader epoch of each offset from 0 on.
+hw=N        The high watermark of the replica.
+expected=N  The log end of the replica before the damage; by default its present end.
+keep=N      The records of the replica from this offset on give way to the offer.
+used=N      The source knows that the offsets before N were used.
+start=N     The source has deleted the offsets before N.
+`,
+	Results: `
+EPOCHS       The leader epoch of each offset in the summary. A "-" is a deleted offset.
+hw N         The high watermark in the summary.
+expected N   The end that the log is known to have reached.
+end unknown  That end is only a lower bound.
+`,
+}
+
+// TestExtendSummary reports what an offline replica counts on after an offer.
 func TestExtendSummary(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, extendSummaryLegend, `
+# An offer that reaches further extends the summary, and its records count as committed.
 | log=111 hw=1 | log=11 => 111; hw 1; expected 3
 | log=111 hw=1 | log=111 => 111; hw 1; expected 3
 | log=111 hw=1 | log=11122 => 11122; hw 5; expected 5

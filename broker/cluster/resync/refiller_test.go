@@ -7,10 +7,10 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// cluster_test.go has the words of these tables.
+// cluster_test.go has repairLegend.
 
 func TestRefillEnd(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # A log is compared with the archive if it is marked, after an unclean election, or if it ends before its history.
 | log=11 | archive log=1122 => log 11
 pending=accepts-end | log=11 | archive log=1122 => log 1122
@@ -57,7 +57,7 @@ pending=accepts-end replicas=12 leader=2 | log=11 | archive log=111 => log 11; p
 }
 
 func TestRefillHoles(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, repairLegend, `
 # A log without another replica in sync is patched while it serves.
 | log=1111 corrupt=1 damaged | archive log=1111 => log 1111
 scrub | log=1111 corrupt=1 | archive log=1111 => log 1111
@@ -87,11 +87,23 @@ pending=holes,accepts-holes unreadable-archive | log=1111 corrupt=2 => blocked: 
 `, repair)
 }
 
-// TestDueLogs reports what one visit of the logs finds. With "elected", the metadata has a new leader epoch that the
-// log has not begun yet.
+var dueLogsLegend = casetable.Legend{
+	Words: clusterWords + `
+elected  The metadata has a new leader epoch that the log has not begun yet.
+`,
+	Results: `
+due        The log needs a refill.
+requested  The visit has requested that refill.
+not due    No log needs a refill.
+`,
+	Default: "not due",
+}
+
+// TestDueLogs reports what one visit of the logs finds.
 func TestDueLogs(t *testing.T) {
-	casetable.Run(t, `
-| log=11 | archive log=111 => nothing
+	casetable.Run(t, dueLogsLegend, `
+# A visit requests the refill of a marked log.
+| log=11 | archive log=111 => not due
 pending=accepts-end | log=11 | archive log=111 => due; requested
 
 # A log stays due while it cannot be refilled, so that a later round visits it again.
@@ -108,10 +120,25 @@ pending=accepts-end | log=11 offline | archive log=111 => due
 	})
 }
 
-// TestRefillRequests takes the steps in do=, and reports the last one. A number asks for the refill in that leader
-// epoch, "take" starts an attempt, "finish" completes it, and "wait" lets the pause after a failure pass.
+var refillRequestsLegend = casetable.Legend{
+	Words: clusterWords + `
+do=STEP,STEP  A number asks for the refill in that leader epoch. "take" starts an attempt, "finish" completes it, and
+              "wait" lets the pause after a failure pass.
+`,
+	Results: `
+done        The last request has returned that the refill is done.
+used N      It has also returned that the offsets before N were used.
+running     An attempt is wanted or running.
+unfinished  The partition serves nothing, because its refill is running or has failed.
+dropped     The request is not done, and the refiller no longer has it.
+`,
+	Default: "dropped",
+}
+
+// TestRefillRequests takes some steps, and reports the state of the request after the last one.
 func TestRefillRequests(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, refillRequestsLegend, `
+# A request is done at once if the node has no source. Otherwise it is done when its attempt has finished.
 replicas=12 do=5 | log=11 => done
 replicas=12 do=5 | log=11 | archive log=11 used=4 => running; unfinished
 replicas=12 do=5,take,6 | log=11 | archive log=11 used=4 => running; unfinished
@@ -119,13 +146,13 @@ replicas=12 do=5,take,finish,5 | log=11 | archive log=11 used=4 => done; used 4
 
 # A result holds only in its leader epoch. That of an only replica is dropped, so that a later mark starts again.
 replicas=12 do=5,take,finish,6 | log=11 | archive log=11 used=4 => running; unfinished
-replicas=12 do=4,take | log=11 | archive log=11 used=4 => nothing
+replicas=12 do=4,take | log=11 | archive log=11 used=4 => dropped
 replicas=1 do=5,take,finish,take,5 | log=11 | archive log=11 => running; unfinished
 
 # A failed attempt is repeated after a pause. A log that serves meanwhile needs none.
 unreadable-archive do=5,take,finish,5 | log=11 => unfinished
 unreadable-archive do=5,take,finish,wait,5 | log=11 => running; unfinished
-replicas=12 do=wait,5,take | log=11 has-led | archive log=11 => nothing
+replicas=12 do=wait,5,take | log=11 has-led | archive log=11 => dropped
 `, func(c *casetable.Case) {
 		n := newCluster(c)
 		f, l := n.refiller, n.Logs.OpenLog(id)

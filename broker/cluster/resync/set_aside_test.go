@@ -15,10 +15,15 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// In these tables, an item with set-aside=N is the log in the Nth directory that a recovery has moved to the
-// quarantine/ of node 1. The promise of the plan names the node in on=N, and is for t-0 or for partition=N.
+// setAsideWords is the legend of the words that writeSetAside and parsePromises read.
+const setAsideWords = `
+set-aside=N  This item is not a node. It is the log in the Nth directory that a recovery has moved to the quarantine/
+             of node 1.
+on=N         The plan promises that node N refills the partition from the files that it has set aside.
+partition=N  The promise is for this partition of t; by default for t-0.
+`
 
-// takeSetAsideItems removes those items from the case, so that newCluster does not take them for nodes.
+// takeSetAsideItems removes the items with set-aside= from the case, so that newCluster does not take them for nodes.
 func takeSetAsideItems(c *casetable.Case) (items []*casetable.Words) {
 	c.Items = slices.DeleteFunc(slices.Clone(c.Items), func(w *casetable.Words) bool {
 		if len(w.Values("set-aside")) == 0 {
@@ -53,8 +58,13 @@ func parsePromises(c *casetable.Case) []inventory.Promise {
 	return []inventory.Promise{p}
 }
 
+var refillFromSetAsideLegend = casetable.Legend{
+	Words:   repairWords + setAsideWords,
+	Results: repairLegend.Results,
+}
+
 func TestRefillFromSetAside(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, refillFromSetAsideLegend, `
 # Files that were set aside return only if a plan has promised that, for this node and this partition.
 unclean=5 on=1 | log= | set-aside=1 log=1122 => log 1122; checked=5
 unclean=5 on=2 | log= | set-aside=1 log=1122 => empty
@@ -83,10 +93,24 @@ unclean=5 on=1 unreadable-archive | log= | set-aside=1 log=1122 => blocked: abse
 	})
 }
 
-// TestFindSetAside takes the steps in do=, and reports the result of each "find". "write" sets the next item aside,
-// "promise" gives the node a plan, and "finish" ends that plan.
+var findSetAsideLegend = casetable.Legend{
+	Words: nodeWords + setAsideWords + `
+do=STEP,STEP  "write" sets the next item aside, "promise" gives the node a plan, "finish" ends that plan, and "find"
+              looks for the log.
+`,
+	Results: `
+# Each "find" adds to the result.
+ends at N  It finds a log with this end.
+compacted  That log counts as compacted.
+none       It finds no log.
+fails      It returns an error.
+`,
+}
+
+// TestFindSetAside looks for the log of t-0 in the files that were set aside.
 func TestFindSetAside(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, findSetAsideLegend, `
+# The files are a source only until the plan that has promised them is finished.
 on=1 do=write,promise,find | set-aside=1 log=11 => ends at 2
 on=1 do=write,promise,find compact | set-aside=1 log=11 => ends at 2; compacted
 on=1 do=write,promise,finish,find | set-aside=1 log=11 => none

@@ -13,11 +13,11 @@ import (
 	"chronik.dev/chronik/broker/storage/inventory"
 	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/broker/storage/salvage"
+	"chronik.dev/chronik/test/barenode"
 	"chronik.dev/chronik/test/casetable"
 )
 
-// These tables are about when a replica asks the sources outside the cluster, and what it asks. cluster_test.go has
-// their words.
+// These tables are about when a replica asks the sources outside the cluster, and what it asks.
 
 // offerFunc implements offerer.
 type offerFunc func(refill.Log) *refill.Offer
@@ -29,10 +29,23 @@ func (n *testNode) setSource(f offerFunc) {
 	n.refiller.sources.expiry = time.Now().Add(24 * time.Hour)
 }
 
-// TestArchiveIsDue reports whether an offline replica must read the archive before it leads. "gap" and "offer" are what
-// an earlier attempt has found.
+var archiveIsDueLegend = casetable.Legend{
+	Words: clusterWords + `
+gap    An earlier attempt has found offsets that no replica has.
+offer  An earlier attempt has got an offer from the archive.
+`,
+	Results: `
+not needed       The node has no archive to read.
+only for a loss  The replica reads the archive only before it would lose records.
+due              The replica must read the archive.
+`,
+}
+
+// TestArchiveIsDue reports whether an offline replica must read the archive before it leads.
 func TestArchiveIsDue(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, archiveIsDueLegend, `
+# An archive is due after an attempt that needed it, for a marked log, and for a log that ends before the archived
+# offsets or before an unclean election.
 gap | log=11 offline => not needed
 source | log=11 offline => only for a loss
 source gap | log=11 offline => due
@@ -57,15 +70,32 @@ source unclean=2 | log=12 offline => only for a loss
 	})
 }
 
-// TestOfferForOffline reports each question of an offline replica to its sources. An earlier attempt has found a gap,
-// and has got an offer age=SECONDS ago if the case says so.
+var offerForOfflineLegend = casetable.Legend{
+	Words: clusterWords + `
+age=SECONDS  The earlier attempt has got an offer this long ago.
+`,
+	Results: `
+has START to END; hw N  The replica asks, and gives these offsets and this high watermark.
+holes                   It says that it may lack offsets before its end.
+compacted               It says that it is compacted.
+is complete             It says that it had no records after its end. No case expects this.
+searches again          The replica forgets the earlier gap.
+does not ask            The replica keeps the earlier offer and the gap.
+`,
+	Default: "does not ask",
+}
+
+// TestOfferForOffline reports each question of an offline replica to its sources. An earlier attempt has found a gap.
 func TestOfferForOffline(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, offerForOfflineLegend, `
+# The replica describes what it can read. After its first offer, it searches for the gap again.
 replicas=12 | log=1111 hw=3 start=1 offline => has 1 to 4; hw 3; searches again
 replicas=12 | log=1111 corrupt=3 offline => has 0 to 3; hw 4; searches again
 replicas=12 | log=1111 corrupt=1 offline => has 0 to 4; hw 4; holes; searches again
 replicas=12 compact | log=1111 offline => has 0 to 4; hw 4; compacted; searches again
-replicas=12 age=59 | log=1111 offline => nothing
+
+# An offer is reused for a minute.
+replicas=12 age=59 | log=1111 offline => does not ask
 replicas=12 age=60 | log=1111 offline => has 0 to 4; hw 4
 `, func(c *casetable.Case) {
 		n, h := newCluster(c), &pastAttempts{gap: &rebuild.GapError{}}
@@ -88,15 +118,28 @@ replicas=12 age=60 | log=1111 offline => has 0 to 4; hw 4
 	})
 }
 
+var unreadableArchiveLegend = casetable.Legend{
+	Words: clusterWords + `
+not-archived  The settings of the topic turn archiving off.
+`,
+	Results: `
+waits      The search for an offer returns refill.ErrUnreadable.
+continues  It returns no error.
+`,
+	Default: "continues",
+}
+
 // TestWaitForUnreadableArchive reports which topics wait for the store.
 func TestWaitForUnreadableArchive(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, unreadableArchiveLegend, `
+# A topic waits for an unreadable archive, unless it is not archived, or a mirror or a restore supplies its records. An
+# internal topic waits whatever its settings say.
 unreadable-archive | log= => waits
-unreadable-archive not-archived | log= => nothing
+unreadable-archive not-archived | log= => continues
 unreadable-archive not-archived internal | log= => waits
-unreadable-archive mirrored | log= => nothing
-unreadable-archive restoring | log= => nothing
-source | log= => nothing
+unreadable-archive mirrored | log= => continues
+unreadable-archive restoring | log= => continues
+source | log= => continues
 `, func(c *casetable.Case) {
 		n := newCluster(c)
 		task := n.task()
@@ -112,12 +155,28 @@ source | log= => nothing
 	})
 }
 
-// TestSourcesAreShared opens the sources twice, after=MS apart. The store responds in takes=MS.
+var sharedSourcesLegend = casetable.Legend{
+	Words: `
+after=MS      The time between the two calls.
+takes=MS      The time that the store takes to respond.
+failing       The store fails.
+new-manifest  The metadata gets a new manifest between the calls.
+`,
+	Results: `
+shared        The second call does not open the store.
+unreadable    The second call returns refill.ErrUnreadable.
+opened again  The second call opens the store, and succeeds.
+`,
+	Default: "opened again",
+}
+
+// TestSourcesAreShared opens the sources twice, and reports the second call.
 func TestSourcesAreShared(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, sharedSourcesLegend, `
+# Open sources are shared for two seconds, unless the archive has a new manifest.
 after=1999 => shared
-after=2000 => nothing
-after=0 new-manifest => nothing
+after=2000 => opened again
+after=0 new-manifest => opened again
 
 # The failure of a slow store is shared too, and for longer.
 after=3999 takes=1000 failing => shared; unreadable
@@ -144,9 +203,23 @@ after=4000 takes=1000 failing => unreadable
 	})
 }
 
+var addOfferLegend = casetable.Legend{
+	Words: `
+hw=N      The high watermark of the rebuild before the offer.
+replaces  The log must take all offered offsets.
+`,
+	Results: `
+replica              The replica, at its place in the order of the sources.
+offer                The offer, as an ordinary source.
+offer as a fallback  The offer, as a source for what the others lack.
+hw N                 The high watermark of the rebuild after the offer.
+`,
+}
+
 // TestAddOffer adds an offer that ends at offset 5 to a rebuild from one replica, and reports the order of the sources.
 func TestAddOffer(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, addOfferLegend, `
+# An offer comes last, unless it replaces the log. Its records count as committed.
 hw=3 => replica; offer as a fallback; hw 5
 hw=7 => replica; offer as a fallback; hw 7
 hw=3 replaces => offer; replica; hw 5
@@ -162,10 +235,19 @@ hw=3 replaces => offer; replica; hw 5
 	})
 }
 
-// TestEpochAfterRefill reports the leader epoch of a log that begins in epoch 5. The archive has no further records,
-// but knows the leader epoch used=N, and has deleted the offsets before deleted=N.
+var epochAfterRefillLegend = casetable.Legend{
+	Words: barenode.LogWords + `
+used=N     The highest leader epoch that the archive knows.
+deleted=N  The archive has deleted the offsets before N.
+`,
+	Results: `
+epoch N  The leader epoch of the log after the refill.
+`,
+}
+
+// TestEpochAfterRefill refills a log that is in leader epoch 5 from an archive that has no further records.
 func TestEpochAfterRefill(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, epochAfterRefillLegend, `
 # Only a log without records takes the epoch from the archive, because its files show none.
 used=7 | log= => epoch 8
 used=7 deleted=2 | log=11 => epoch 8
@@ -183,9 +265,22 @@ used=5 | log= => epoch 5
 	})
 }
 
-// TestAlignLog reports where a log continues with the archived batch=FIRST-LAST, which was read for the offset at=N.
+var alignLogLegend = casetable.Legend{
+	Words: barenode.LogWords + `
+batch=FIRST-LAST  The offsets of the archived batch.
+at=N              The offset for which the batch was read.
+`,
+	Results: `
+continues at N         The log ends at N, and the refill appends from there.
+ends inside the batch  alignLog returns errInsideBatch.
+but the log ends at N  The returned offset is not the log end. No case expects this.
+`,
+}
+
+// TestAlignLog reports where a log continues with an archived batch.
 func TestAlignLog(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, alignLogLegend, `
+# A log continues at the start of the batch, unless its own records end inside that batch.
 batch=2-4 at=2 | log=11 => continues at 2
 batch=2-4 at=3 | log=11 => continues at 2
 batch=2-4 at=3 | log= => continues at 2

@@ -2,9 +2,10 @@ package serving
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/node"
@@ -28,8 +29,16 @@ func newReplication(c *casetable.Case, n *barenode.Node) *Replication {
 	return r
 }
 
+// leaderWords is the legend of a node with the lookup that newLeaderLogs returns.
+const leaderWords = nodeWords + barenode.ReplicaWords + `
+expired-lease   The lease of the node has expired.
+stale-metadata  The node knows that its metadata has outdated leaders.
+not-registered  The node has not registered since its startup.
+comparing       The log still waits for the comparison with the other replicas.
+`
+
 // newLeaderLogs returns the lookup of a registered node, after a replicated log has had time to compare itself with the
-// others. That never ends with the word "comparing".
+// others.
 func newLeaderLogs(c *casetable.Case, n *barenode.Node) *LeaderLogs {
 	ll := NewLeaderLogs(n.Parts, nil, newReplication(c, n))
 	ll.lease = fakeLease{isExpired: c.Has("expired-lease"), isStale: c.Has("stale-metadata")}
@@ -42,16 +51,44 @@ func newLeaderLogs(c *casetable.Case, n *barenode.Node) *LeaderLogs {
 	return ll
 }
 
+// errorResults explains what reportError reports.
+const errorResults = `
+ERROR_CODE           The client gets this Kafka error code.
+waits for metadata   The error wraps node.ErrStaleMetadata, so the caller waits and retries.
+waits for the lease  The error wraps node.ErrLeaseExpired, so the caller waits and retries.
+`
+
 // reportError reports the error code for the client, and the causes after which the caller waits and retries.
 func reportError(c *casetable.Case, err error) {
-	code, _, _ := strings.Cut(err.Error(), ":")
-	c.Report("%s", code)
+	nodeErr, hasCode := errors.AsType[*node.Error](err)
+	if !hasCode {
+		c.Fatalf("got the error %q of type %T; want a *node.Error", err, err)
+	}
+	c.Report("%s", kerr.TypedErrorForCode(nodeErr.Code).Message)
 	c.ReportIf(errors.Is(err, node.ErrStaleMetadata), "waits for metadata")
 	c.ReportIf(errors.Is(err, node.ErrLeaseExpired), "waits for the lease")
 }
 
+var lookupLegend = casetable.Legend{
+	Words: leaderWords + `
+topic=NAME   The topic in the request; by default t.
+partition=N  The partition in the request; by default 0.
+offline      The replica is offline.
+renamed      The topic has another name in the metadata than in its log.
+no-network   The node has no network to other nodes.
+write        The node then asks to write to the log itself.
+`,
+	Results: errorResults + `
+epoch N     The lookup returns the log, which leads in leader epoch N.
+replicated  The log has other replicas.
+linked      The link of a mirror writes the log.
+admitted    The node may write.
+`,
+}
+
 func TestLookup(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, lookupLegend, `
+# A node serves a partition that its metadata has, that it leads, and that no restore is filling.
 log=11 => epoch 5
 log=11 mirrored => epoch 5; linked
 log=11 topic=u => UNKNOWN_TOPIC_OR_PARTITION; waits for metadata
@@ -115,11 +152,21 @@ log=11 replicas=12 write no-network => epoch 5; replicated; NOT_ENOUGH_REPLICAS
 	})
 }
 
+var epochStartedLegend = casetable.Legend{
+	Words: barenode.MetadataWords + barenode.LogWords,
+	Results: `
+accepted  The log takes a write.
+rejected  CheckEpochStarted returns an error.
+`,
+	Default: "accepted",
+}
+
 func TestCheckEpochStarted(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, epochStartedLegend, `
+# A replicated log takes writes only after it has begun its first leader epoch.
 replicas=12 => rejected
-replicas=12 log=0 => nothing
-replicas=1 => nothing
+replicas=12 log=0 => accepted
+replicas=1 => accepted
 `, func(c *casetable.Case) {
 		n := barenode.New(c, 1)
 		l := LeaderLog{Log: n.OpenLog(c.Words), Replicated: len(n.Partition.Replicas) > 1}
@@ -127,13 +174,29 @@ replicas=1 => nothing
 	})
 }
 
-// TestReplicationTimeout reports how a wait for the ISR ends. The times are in ms.
+var replicationTimeoutLegend = casetable.Legend{
+	Words: `
+timeout=MS  The timeout of the request.
+result=MS   The ISR confirms the change after this time; by default never.
+deposed     The node knows that it has been replaced as the leader.
+`,
+	Results: `
+# A result has one part for each call of the callback.
+result at MS     The callback gets the result after this time.
+timed out at MS  The callback gets an error after this time.
+`,
+}
+
+// TestReplicationTimeout reports how a wait for the ISR ends.
 func TestReplicationTimeout(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, replicationTimeoutLegend, `
+# The wait ends once, with the result or with the timeout, whichever comes first.
 timeout=100 => timed out at 100
 timeout=600 => timed out at 600
 timeout=600 result=599 => result at 599
 timeout=600 result=601 => timed out at 600
+
+# A deposed leader does not wait for the whole timeout.
 timeout=600 deposed => timed out at 250
 `, func(c *casetable.Case) {
 		ll, began := &LeaderLogs{lease: fakeLease{isDeposed: c.Has("deposed")}}, time.Now()
@@ -142,7 +205,7 @@ timeout=600 deposed => timed out at 250
 		timeout := time.Duration(c.Int("timeout", 0)) * time.Millisecond
 		done := WithReplicationTimeout(ll, timeout, "timed out", func(result string, err error) {
 			if (err != nil) != (result == "timed out") {
-				c.Errorf("%s with the error %v", result, err)
+				c.Errorf("the callback got %q and the error %v; want an error exactly for a timeout", result, err)
 			}
 			calls <- time.Since(began)
 			outcomes <- result

@@ -13,9 +13,24 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
+var blockedReplicasLegend = casetable.Legend{
+	Words: nodeWords + `
+obstacle=NAME  The replica, which ends at offset 7, is blocked by this replica.Obstacle.
+skip-archive   After the election, an operator asks to continue without the archive.
+`,
+	Results: errorResults + `
+blocked               The node lists the replica as blocked.
+has a command         It suggests a command, because an election does not help.
+accepted              The election overrides the obstacle.
+may skip the archive  The partition may continue although the archive is unreadable.
+lost from N           The incident log has a loss that begins at this offset.
+`,
+}
+
 // TestBlockedReplicas blocks the replica with an obstacle, and reports what an unclean election does.
 func TestBlockedReplicas(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, blockedReplicasLegend, `
+# An unclean election overrides a missing tail or a divergence. It does not help against the other obstacles.
 => ELECTION_NOT_NEEDED
 obstacle=missing-tail => blocked; accepted; lost from 7
 obstacle=diverged => blocked; accepted
@@ -52,10 +67,29 @@ obstacle=absent-archive skip-archive => blocked; ELECTION_NOT_NEEDED; may skip t
 	})
 }
 
+var saveTruncatedLegend = casetable.Legend{
+	Words: barenode.MetadataWords + barenode.LogWords + `
+from=N           The follower truncates the records from this offset on.
+committed        These records were committed.
+after-election   An unclean election causes the truncation.
+saved-before     An earlier truncation has saved the same records.
+full-disk        The disk has no free space beyond the reserve of the node.
+fails=OPERATION  The rename of the saved file fails, or the fsync of its directory.
+`,
+	Results: `
+truncates         SaveTruncated allows the truncation.
+waits for space   It returns a rebuild.NoSpaceError.
+waits             It returns another error.
+saved FIRST-LAST  A durable file in evidence/ has these records.
+lost FIRST-LAST   The incident log has this loss.
+`,
+}
+
 // TestSaveTruncated reports whether a follower may truncate its log from an offset on, and the copy that a power loss
 // then leaves in evidence/.
 func TestSaveTruncated(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, saveTruncatedLegend, `
+# Truncated records are saved. They count as lost if they were committed, or if an unclean election discards them.
 log=1111 from=2 => truncates; saved 2-3
 log=1111 from=3 committed => truncates; saved 3-3; lost 3-3
 log=1111 from=1 after-election => truncates; saved 1-3; lost 1-3

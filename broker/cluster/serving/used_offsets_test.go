@@ -25,8 +25,14 @@ func TestListAwaited(t *testing.T) {
 	}
 }
 
-// setPromise gives the node the promise of a plan, if the case has kept=END. Its other words are used=END and
-// survivors=NODES.
+// promiseWords is the legend of the words that setPromise reads.
+const promiseWords = `
+kept=END         A plan has promised to keep the records before END.
+used=END         The plan knows that the offsets before END were used; by default the kept ones.
+survivors=NODES  The nodes whose records the plan has counted.
+`
+
+// setPromise gives the node the promise of a plan, if the case has one.
 func setPromise(c *casetable.Case, ll *LeaderLogs) {
 	if kept := c.Int("kept", -1); kept >= 0 {
 		promise := inventory.Promise{KeptEnd: kept, UsedEnd: c.Int("used", kept)}
@@ -34,9 +40,17 @@ func setPromise(c *casetable.Case, ll *LeaderLogs) {
 	}
 }
 
+var skipUsedOffsetsLegend = casetable.Legend{
+	Words: leaderWords + promiseWords,
+	Results: errorResults + `
+111__  The log, with the leader epoch of each record, and "_" for each skipped offset.
+`,
+}
+
 // TestSkipUsedOffsets reports the log that a request finds.
 func TestSkipUsedOffsets(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, skipUsedOffsetsLegend, `
+# Before it serves, a leader skips the offsets that the plan knows to have been used.
 log=111 kept=3 used=3 => 111
 log=111 kept=3 used=4 => 111_
 log=111 kept=3 used=6 replicas=12 => 111___
@@ -65,10 +79,24 @@ log=111 kept=3 used=6 not-registered => NOT_LEADER_FOR_PARTITION; waits for meta
 	})
 }
 
-// TestPromises reports the promise that an election must keep, and whether it forbids a reassignment to target=NODES.
+var promisesLegend = casetable.Legend{
+	Words: leaderWords + promiseWords + `
+target=NODES  A reassignment asks for these replicas.
+`,
+	Results: `
+kept END on [NODES]  The promised log end, and the nodes whose records the plan has counted.
+no witness           The plan has chosen the log without a witness.
+rejected             The reassignment is rejected. Without this part, it is allowed.
+no promise           The partition has no promise, and the reassignment is allowed.
+`,
+	Default: "no promise",
+}
+
+// TestPromises reports the promise that an election must keep, and whether it forbids a reassignment.
 func TestPromises(t *testing.T) {
-	casetable.Run(t, `
-target=1 => nothing
+	casetable.Run(t, promisesLegend, `
+# The promise is that of the plan, or else the end that a recovery has marked. An empty one waits for no node.
+target=1 => no promise
 recovered-end=3 => kept 3 on []; no witness
 recovered-end=3 kept=4 survivors=2 => kept 4 on [2]
 kept=0 survivors=2 => kept 0 on []

@@ -30,10 +30,22 @@ func (w watchedFS) ReadDir(path string) ([]fs.FileInfo, error) {
 	return w.FS.ReadDir(path)
 }
 
-// TestExamineServingNode reports when a node has read its files. It writes to its WAL for the first writes=MS, or
-// during each read.
+var examineServingLegend = casetable.Legend{
+	Words: `
+writes=MS           The node writes to its WAL for this long.
+writes-during-read  The node writes to its WAL during each read.
+not-serving         The node does not serve.
+`,
+	Results: `
+examined after DURATION  The examination is complete after this time.
+busy                     The node responds that its files keep changing.
+`,
+}
+
+// TestExamineServingNode reports when a node has read its files.
 func TestExamineServingNode(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, examineServingLegend, `
+# A serving node is examined only if its WAL stands still for 300 ms, and during the read. It tries three times.
 => examined after 300ms
 writes=300 => examined after 600ms
 writes=600 => examined after 900ms
@@ -60,9 +72,21 @@ not-serving => examined after 0s
 	})
 }
 
-// TestReread lets the first failures=N reads of a directory fail. Only the files of an open broker can change.
+var rereadLegend = casetable.Legend{
+	Words: `
+open        The broker of the node is open.
+failures=N  The first N reads fail.
+`,
+	Results: `
+read N ends it  The node reads the directory N times.
+fails           It returns the error of the last read.
+`,
+}
+
+// TestReread lets the first reads of a directory fail.
 func TestReread(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, rereadLegend, `
+# Only the files of an open broker can change, so only such a node tries up to three times.
 open => read 1 ends it
 open failures=2 => read 3 ends it
 open failures=3 => read 3 ends it; fails

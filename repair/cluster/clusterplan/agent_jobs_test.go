@@ -50,11 +50,27 @@ func (g *gatedCluster) takeSurvey(ctx context.Context) (*survey, error) {
 	return &survey{nodes: []*node{n}}, nil
 }
 
-// TestJobs takes the steps in do=, and reports the latest job. apply:PLAN and undo:PLAN are orders, "succeed" and
-// "fail" end the application that runs, and "expire" waits for its timeout.
+var jobsLegend = casetable.Legend{
+	Words: `
+do=STEP,STEP  apply:PLAN and undo:PLAN are orders, and "malformed" is one that cannot be decoded. "succeed" and "fail"
+              end the application that runs, and "expire" waits for its timeout.
+`,
+	Results: exitResults + `
+no job         The node has no job.
+invalid        The node rejects the order.
+job N          The latest job is the Nth that the node has begun. Its error follows, if it has one.
+done           That job has ended.
+applying PLAN  The status of the node says that it applies this plan.
+overlap        Two applications have run at the same time. No case expects this.
+`,
+	Default: "no job",
+}
+
+// TestJobs sends orders to a node that has the committed plan "a", and reports its latest job.
 func TestJobs(t *testing.T) {
-	casetable.Run(t, `
-=> nothing
+	casetable.Run(t, jobsLegend, `
+# A valid order begins a job, which runs until it succeeds, fails or times out.
+=> no job
 do=malformed => invalid
 do=apply:a => job 1; applying a
 do=apply:a,succeed => job 1; done
@@ -108,10 +124,21 @@ do=apply:b,apply:a,succeed => job 2; done
 	})
 }
 
-// TestExplainRival reports whether an error is put down to the application of another node. With "own-job", node 1
-// applies a plan itself.
+var explainRivalLegend = casetable.Legend{
+	Words: peerWords + `
+error=KIND  The error of the application on node 1, named as in the results.
+own-job     Node 1 has a job itself.
+`,
+	Results: exitResults + `
+rival       The error is replaced by one about the other application.
+asks again  Node 1 waits, and repeats its survey.
+`,
+}
+
+// TestExplainRival reports whether an error is put down to the application of another node.
 func TestExplainRival(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, explainRivalLegend, `
+# An error is put down to a rival if another node is applying a plan. It keeps its exit code.
 error=stale | => stale
 error=stale | | applying => rival; stale
 error=fails | applying => rival; fails
@@ -139,10 +166,22 @@ error=stale | silent | applying => rival; stale
 	})
 }
 
-// TestRivalGoesFirst reports how long node 2 waits before it applies plan "a". Another node, rival=N, applies plan=PLAN
-// for applies=SECONDS, and is then silent for silent=SECONDS.
+var rivalGoesFirstLegend = casetable.Legend{
+	Words: `
+rival=N          The node that the survey finds.
+plan=PLAN        The plan that this node applies.
+applies=SECONDS  It applies that plan for this long.
+silent=SECONDS   It is then silent for this long.
+`,
+	Results: `
+DURATION  The time for which node 2 waits.
+`,
+}
+
+// TestRivalGoesFirst reports how long node 2 waits before it applies plan "a".
 func TestRivalGoesFirst(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, rivalGoesFirstLegend, `
+# A node waits up to 30 s for a node with a lower ID that it has seen applying the same plan.
 rival=1 plan=a applies=3 => 3s
 rival=1 plan=a applies=3 silent=2 => 5s
 rival=1 plan=a applies=99 => 30s
@@ -169,9 +208,22 @@ rival=3 plan=a applies=3 => 0s
 	})
 }
 
-// TestCachedPlan asks for the plan of the status after each pause in seconds=, and numbers the plans that it gets.
+var cachedPlanLegend = casetable.Legend{
+	Words: `
+seconds=N,N  The pause before each request.
+own-job      The node has a job.
+`,
+	Results: `
+# Each request adds one part.
+none    The response has no plan.
+plan N  The response has the Nth distinct plan.
+`,
+}
+
+// TestCachedPlan asks a serving node several times for the cached plan that the status shows.
 func TestCachedPlan(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, cachedPlanLegend, `
+# A request gets the cached plan. If that is missing or ten seconds old, the node makes one for the next request.
 seconds=0,0,9,0 => none; plan 1; plan 1; plan 1
 seconds=0,10,0 => none; plan 1; plan 2
 

@@ -23,8 +23,18 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// fakeProcess is node 1. Each item of its case is one of the nodes 2, 3 and so on, with the words cluster=ID, silent,
-// waiting, diverged, applying, and decision=DECISION for the attempt "a".
+// peerWords is the legend of the words that newTestAgent reads.
+const peerWords = `
+# The case is about node 1 of the cluster "own". The items are the nodes 2, 3 and so on, which serve by default.
+silent             The node does not respond.
+waiting            The node responds, but does not serve.
+diverged           The node is on the other branch of the cluster.
+applying           The node is applying a plan.
+cluster=ID         The cluster ID of the node, which may be empty; by default "own".
+decision=DECISION  The node has stored this decision about the attempt "a".
+`
+
+// fakeProcess is node 1. Each item of its case is another node.
 type fakeProcess struct {
 	Process
 	// peers has the response of each address.
@@ -83,9 +93,25 @@ func newTestAgent(c *casetable.Case, b Broker) *Agent {
 	})
 }
 
-// TestHalt sends the requests in do=, each as OP:ATTEMPT, and reports whether the node may start.
+var haltLegend = casetable.Legend{
+	Words: peerWords + `
+do=STEP,STEP  The requests, each as OP:ATTEMPT. OP is halt, extend, resume or stage, or the decision start or hold.
+              The step "wait" lets a little more than half of haltLease pass.
+decides       Node 1 is the decider of the attempt that it stages.
+damaged       Node 1 has stopped because of damage.
+`,
+	Results: `
+stale    A request fails with the code exit.Stale.
+starts   The node may open its broker.
+waits    The node keeps waiting.
+claimed  The node is halted, or has staged an attempt that is not finished.
+`,
+}
+
+// TestHalt sends requests to a node that waits before its startup, and reports whether it may start.
 func TestHalt(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, haltLegend, `
+# A node starts unless it is damaged or halted. Only the attempt that has halted it can resume it.
 => starts
 damaged => waits
 do=halt:a => waits; claimed
@@ -142,9 +168,19 @@ do=halt:a,stage:a decides | decision=start => waits; claimed
 	})
 }
 
+var surveyLegend = casetable.Legend{
+	Words: peerWords,
+	Results: `
+nodes N and N    The nodes that a plan may count and change.
+N absent         The number of addresses without such a node.
+foreign [NODES]  These nodes belong to another cluster.
+`,
+}
+
 // TestSurvey reports which nodes a plan may count and change.
 func TestSurvey(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, surveyLegend, `
+# A survey counts the nodes that respond, unless they name another cluster.
 | | => nodes 1, 2 and 3
 | silent | => nodes 1 and 3; 1 absent
 | cluster= | => nodes 1, 2 and 3
@@ -157,12 +193,25 @@ func TestSurvey(t *testing.T) {
 	})
 }
 
-// TestStoredFollowUp sends the requests in do=, each as OP:ATTEMPT, and reports the attempt whose follow-up remains.
+var storedFollowUpLegend = casetable.Legend{
+	Words: `
+do=STEP,STEP  store:ATTEMPT stores the follow-up of an attempt, and end:ATTEMPT ends it. drop-if-expired calls
+              dropFollowUp while the follow-up has not expired.
+`,
+	Results: `
+ATTEMPT       The node has the follow-up of this attempt.
+no follow-up  The node has none.
+`,
+	Default: "no follow-up",
+}
+
+// TestStoredFollowUp sends requests to a node, and reports the follow-up that remains on its disk.
 func TestStoredFollowUp(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, storedFollowUpLegend, `
+# A follow-up stays until another one replaces it, or until its own attempt ends it.
 do=store:a => a
 do=store:a,store:b => b
-do=store:a,end:a => nothing
+do=store:a,end:a => no follow-up
 do=store:a,store:b,end:a => b
 do=store:a,drop-if-expired => a
 `, func(c *casetable.Case) {
@@ -195,17 +244,28 @@ func (idleBroker) FollowUp(context.Context, *followup.Work) followup.Remainder {
 	return followup.Remainder{}
 }
 
-// TestUnattendedFollowUp reports whether node 1 continues a plan of the nodes 1 and 2 for which no command waits. It
-// must not while a node is missing whose records an election could discard, or while a command is in charge.
+var unattendedFollowUpLegend = casetable.Legend{
+	Words: peerWords,
+	Results: `
+continues  Node 1 tells another node to do its part of the follow-up.
+waits      Node 1 sends no such request.
+`,
+	Default: "waits",
+}
+
+// TestUnattendedFollowUp reports whether node 1 continues a plan of the nodes 1 and 2 for which no command waits.
 func TestUnattendedFollowUp(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, unattendedFollowUpLegend, `
+# A node continues the plan by itself. It does not wait for a silent node that the plan does not count.
 | | => continues
 | | silent => continues
-| silent | => nothing
-| waiting | => nothing
-| | waiting => nothing
-| | diverged => nothing
-| applying | => nothing
+
+# It waits while a node is missing whose records an election could discard, or while a command is in charge.
+| silent | => waits
+| waiting | => waits
+| | waiting => waits
+| | diverged => waits
+| applying | => waits
 `, func(c *casetable.Case) {
 		a := newTestAgent(c, idleBroker{outcomes: outcome.Open(vfs.Empty, "/", nil, slog.New(slog.DiscardHandler))})
 		process := a.opts.Process.(*fakeProcess)

@@ -10,7 +10,16 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// parseOrder returns the order for a plan. Its words are accept=COUNT, accept=unknown, no-start, undo and plan=ID.
+// orderWords is the legend of the words that parseOrder reads.
+const orderWords = `
+# The order of the operator:
+accept=COUNT  The order accepts the loss of COUNT records, or an "unknown" loss.
+plan=ID       The order names this plan in place of the one that was shown.
+no-start      Before the first bar: the order tells the nodes to wait after their repairs.
+undo          The order undoes a plan that is held.
+`
+
+// parseOrder returns the order for a plan.
 func parseOrder(c *casetable.Case, plan *Plan, choice Choice) Order {
 	o := Order{Choice: choice, Plan: c.Value("plan", plan.ID), NoStart: c.Has("no-start"), Undo: c.Has("undo")}
 	switch accepted := c.Value("accept", ""); accepted {
@@ -23,6 +32,16 @@ func parseOrder(c *casetable.Case, plan *Plan, choice Choice) Order {
 	return o
 }
 
+// exitResults explains what reportExit reports.
+const exitResults = `
+rejected       An error with the code exit.Refused.
+stale          An error with the code exit.Stale: the state is no longer the expected one.
+fails          An error with the code exit.Failed.
+keeps waiting  An error with the code exit.Timeout: the work still waits when its time is over.
+unreachable    An error with the code exit.Unreachable.
+usage          An error with the code exit.Usage.
+`
+
 func reportExit(c *casetable.Case, err error) {
 	if err != nil {
 		c.Log(err)
@@ -31,6 +50,27 @@ func reportExit(c *casetable.Case, err error) {
 			exit.Unreachable: "unreachable", exit.Usage: "usage",
 		}[exit.Code(err)])
 	}
+}
+
+// applyLegend is the legend of the tables that applyPlan decides.
+var applyLegend = casetable.Legend{
+	Words: clusterWords + orderWords + `
+then-accept=COUNT  The operator then applies a second plan, and accepts the loss of COUNT records.
+`,
+	Results: exitResults + `
+# The error comes after the requests, which are in order. Without an error, the application has succeeded.
+halt [NODES]          These nodes close their brokers.
+resume [NODES]        They continue without a change.
+stage [NODES]         They store the plan.
+DECISION [NODES]      They store the decision start, hold, cancel or undo. "unconfirmed" means that the decider has
+                      not confirmed it.
+decider: REQUEST      The request goes to the decider of the attempt.
+elect [N]             This node makes the unclean election.
+skip the archive [N]  This node continues without the archive.
+end [NODES]           These nodes remove the follow-up.
+misses [{FIRST END}]  The last node has stored a shortfall of the offsets from FIRST to before END.
+accepted              No shortfall remains after the second plan.
+`,
 }
 
 // applyPlan plans for a fake cluster, applies that plan, and reports the requests that have changed a node.
@@ -58,7 +98,8 @@ func applyPlan(c *casetable.Case) {
 }
 
 func TestApplyNeedsConsent(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, applyLegend, `
+# An order must name the plan, and accept exactly its loss or an unknown one. An election needs running nodes.
 | serving log=111 expected=5 damaged stalled= | serving | serving => rejected
 accept=1 | serving log=111 expected=5 damaged stalled= | serving | serving => rejected
 accept=3 | serving log=111 expected=5 damaged stalled= | serving | serving => rejected
@@ -82,7 +123,7 @@ replicas=1 head=5 | serving log=11 awaits-archive | serving | stopped repair=not
 }
 
 func TestApplyCommitsAtTheDecider(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, applyLegend, `
 # While the cluster serves, only the nodes with steps stop.
 | serving | stopped repair=nothing | serving => halt [2]; decider: stage [2]; decider: start [2]
 | log=1 | log=1 repair=nothing | => halt [1 2 3]; decider: stage [2]; stage [1 3]; decider: start [2]; start [1 3]; end [1 2 3]
@@ -131,7 +172,9 @@ lost=1 | silent | staged=hold | serving => start [2]
 }
 
 func TestApplyChecksTheOutcome(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, applyLegend, `
+# An application fails if the leader does not serve the kept records. It waits for a node that fails the check, but not
+# for one of an earlier release.
 accept=2 | serving log=111 expected=5 damaged stalled= | serving | serving serves=3 => elect [1]; end [1 2 3]
 accept=2 | serving log=111 expected=5 damaged stalled= | serving | serving serves=2 => elect [1]; end [1 2 3]; fails; misses [{2 3}]
 accept=2 | serving log=111 expected=5 damaged stalled= | serving | serving fails=check-claims => elect [1]; keeps waiting

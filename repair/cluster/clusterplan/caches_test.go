@@ -13,17 +13,35 @@ import (
 	"chronik.dev/chronik/walinspect/doctor"
 )
 
+var lastPlanLegend = casetable.Legend{
+	Words: `
+other-plan    The order names another plan.
+other-choice  The order has another choice of the operator.
+restarted     The node runs in another process.
+stopped       The state of the node has changed to stopped.
+staged        The node has staged an attempt.
+absent        A further node is absent.
+serving       The node serves.
+`,
+	Results: `
+reused      The application takes the remembered plan.
+not reused  The application must plan again.
+`,
+	Default: "not reused",
+}
+
 // TestLastPlanIsReused changes one thing between a plan and its application.
 func TestLastPlanIsReused(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, lastPlanLegend, `
+# A plan is reused only for its own order, and while the same processes wait in the same state.
 => reused
-other-plan => nothing
-other-choice => nothing
-restarted => nothing
-stopped => nothing
-staged => nothing
-absent => nothing
-serving => nothing
+other-plan => not reused
+other-choice => not reused
+restarted => not reused
+stopped => not reused
+staged => not reused
+absent => not reused
+serving => not reused
 `, func(c *casetable.Case) {
 		p, now := newTestPlanner("a", Choice{}), newTestPlanner("a", Choice{}).survey
 		order, n := Order{Choice: Choice{WithoutArchive: c.Has("other-choice")}}, now.nodes[0]
@@ -45,15 +63,29 @@ serving => nothing
 	})
 }
 
+var draftsLegend = casetable.Legend{
+	Words: `
+session=ID       The session of the request; by default none.
+steps=STEP,STEP  The steps of the request.
+cleared          The cache has been cleared.
+`,
+	Results: `
+reused      The request continues from the cached drafts.
+not reused  The request must draft all its steps.
+`,
+	Default: "not reused",
+}
+
 // TestDraftsAreReused has the drafts of the steps a and b from the session "s".
 func TestDraftsAreReused(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, draftsLegend, `
+# Drafts are reused within their session, if their steps are the first ones of the request.
 session=s steps=a,b => reused
 session=s steps=a,b,c => reused
-session=s steps=a => nothing
-session=s steps=a,c => nothing
-session=other steps=a,b => nothing
-steps=a,b cleared => nothing
+session=s steps=a => not reused
+session=s steps=a,c => not reused
+session=other steps=a,b => not reused
+steps=a,b cleared => not reused
 `, func(c *casetable.Case) {
 		var cache draftCache
 		defer cache.clear()
@@ -66,15 +98,30 @@ steps=a,b cleared => nothing
 	})
 }
 
+var examinationLegend = casetable.Legend{
+	Words: `
+problem=CODE      The examination has a finding with this code of package diagcode.
+needs-repair      The directory needs a repair.
+no-start          The node cannot start.
+fingerprint=TEXT  The fingerprint of the files, which is empty if it is unknown.
+`,
+	Results: `
+remembered  The examination may stand in for a later one.
+forgotten   It may not.
+`,
+	Default: "forgotten",
+}
+
 // TestExaminationIsRemembered reports whether an examination may stand in for a later one.
 func TestExaminationIsRemembered(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, examinationLegend, `
+# An examination is remembered if it finds no damage outside raft/, and the fingerprint of the files is known.
 => remembered
 problem=raft-damaged problem=torn-tail => remembered
-problem=log-damaged => nothing
-needs-repair => nothing
-no-start => nothing
-fingerprint= => nothing
+problem=log-damaged => forgotten
+needs-repair => forgotten
+no-start => forgotten
+fingerprint= => forgotten
 `, func(c *casetable.Case) {
 		d, e := &directory{}, &examination{Survivor: &quorum.Survivor{}}
 		e.Local.Starts, e.Local.NeedsRepair = new(!c.Has("no-start")), c.Has("needs-repair")
@@ -88,14 +135,27 @@ fingerprint= => nothing
 
 func newProblem(code string) doctor.Problem { return doctor.Problem{Code: diagcode.Code(code)} }
 
+var fingerprintLegend = casetable.Legend{
+	Words: `
+file=PATH  The test creates this file in the data directory.
+marker     The test creates datadir.RefillFile, which is a marker.
+`,
+	Results: `
+changed    The fingerprint changes.
+unchanged  The fingerprint stays the same.
+`,
+	Default: "unchanged",
+}
+
 // TestFingerprint creates a file, and reports whether a remembered examination becomes void.
 func TestFingerprint(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, fingerprintLegend, `
+# The fingerprint covers wal/, topics/ and the markers, and no other file.
 file=wal/segment => changed
 file=topics/t-0 => changed
 marker => changed
-file=notes.txt => nothing
-file=raft/segment => nothing
+file=notes.txt => unchanged
+file=raft/segment => unchanged
 `, func(c *casetable.Case) {
 		d := &directory{fs: vfstest.NewMem(1), path: "/"}
 		for _, dir := range []string{datadir.WALDir, datadir.TopicsDir, datadir.RaftDir} {

@@ -11,9 +11,24 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// TestClaimKept has one item for each member of the ISR, or for the archive; see parseCopy.
+var claimKeptLegend = casetable.Legend{
+	Words: copyWords + `
+compact            The topic is compacted.
+history=END        The offsets before END are archived.
+# Each item is the log of a member of the ISR.
+archive            This item is the log in the archive instead.
+filler=FIRST-LAST  The log has empty batches at these offsets, which an earlier repair has written.
+`,
+	Results: `
+kept [{FIRST END}]    The plan claims the offsets from FIRST to before END.
+copied [{FIRST END}]  No intact replica has these claimed offsets.
+`,
+}
+
+// TestClaimKept reports what a plan claims for a partition whose replicas it has counted.
 func TestClaimKept(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, claimKeptLegend, `
+# A plan claims every offset that a replica or the archive has. What only the archive has counts as copied.
 | log=1111 start=1 => kept [{1 4}]
 | log=111111 hole=2-3 | archive log=11111111 hole=0-2 => kept [{0 2} {3 8}]; copied [{3 4} {6 8}]
 history=2 | log=1111 start=2 => kept [{0 4}]; copied [{0 2}]
@@ -52,19 +67,35 @@ compact | log=11 expected=4 | archive log=1111 => kept [{0 4}]
 	})
 }
 
+var listClaimsLegend = casetable.Legend{
+	Words: barenode.MetadataWords + `
+end=N            The log end and the high watermark of the replica.
+start=N          Its log start offset.
+history-start=N  The first archived offset.
+damaged          The replica is damaged.
+dropped          Its node is on the branch that the plan drops.
+`,
+	Results: `
+claims [{FIRST END}]  The plan claims the offsets from FIRST to before END.
+no claim              The plan claims nothing for the partition.
+`,
+	Default: "no claim",
+}
+
 // TestListClaims has a partition that the plan does not list, on one stopped member of its ISR.
 func TestListClaims(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, listClaimsLegend, `
+# A plan claims the committed records of an intact replica that it keeps, except for those that were deleted.
 end=3 => claims [{0 3}]
-end=3 start=3 => nothing
+end=3 start=3 => no claim
 end=3 start=2 history-start=1 => claims [{2 3}]
 end=3 history-start=1 => claims [{1 3}]
-end=3 damaged => nothing
-end=3 dropped => nothing
+end=3 damaged => no claim
+end=3 dropped => no claim
 
 # The source of a mirror, and a restore, decide about the offsets of their topics.
-end=3 mirrored => nothing
-end=3 restoring => nothing
+end=3 mirrored => no claim
+end=3 restoring => no claim
 `, func(c *casetable.Case) {
 		p := newTestPlanner("a", Choice{})
 		p.image = barenode.New(c, 1).Image

@@ -18,16 +18,36 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// Each item of these tables is one batch in the log of a coordinator. It is about t-1, and about the group or the
-// transactional ID "a", or that in name=NAME. Its words are:
-//
-//	commit=N       a committed offset; "without-id" omits the topic ID, and "pending" makes it transactional
-//	trashed=N      the same for a topic in the trash
-//	marker=KIND    the commit or the abort of the pending offsets
-//	share=N        the start offset of a share group, with delivered=FIRST-LAST for each span
-//	state=STATE    a transaction of producer 9 in epoch 7; with "bumped", its end has raised that epoch
-//	deleted        the record is a tombstone
-//	garbage        the batch cannot be decoded
+// stateLegend is the legend of the tables that readState decides.
+var stateLegend = casetable.Legend{
+	Words: `
+brief                 The request asks only for the offsets of the log, and not for its state.
+# Each item is one batch in the log of a coordinator. It is about the partition t-1.
+name=NAME             The group or the transactional ID; by default "a".
+commit=N              The group commits this offset.
+without-id            The commit lacks the topic ID.
+pending               The commit is part of a transaction.
+marker=KIND           The commit or the abort of that transaction.
+trashed=N             The saved offset of the group for a topic in the trash.
+share=N               The start offset of a share group, or -1 for none.
+delivered=FIRST-LAST  A span of records that the share group has acknowledged.
+state=STATE           A transaction of producer 9 in producer epoch 7 has this state.
+bumped                The end of the transaction has raised the producer epoch to 7.
+deleted               The record is a tombstone.
+garbage               The batch cannot be decoded.
+archived              The batch is in a later part of the log, which only the archive has.
+`,
+	Results: `
+G at N in TOPIC-1  The group G has the position N. TOPIC has the name "t", "#id" for the topic ID, or both.
+X is open in t-1 from epoch N  The transaction X is open, and its batches have at least this producer epoch.
+decided            The coordinator has decided to commit or to abort it.
+X is complete      The transactional ID X has no open transaction.
+committed epoch N  Its transaction with this producer epoch was committed.
+producer N         The transaction has the wrong producer ID. No case expects this.
+no state           The response lists neither a position nor a transaction.
+`,
+	Default: "no state",
+}
 
 var partitionT1 = ident.PartitionName{Topic: "t", Partition: 1}
 
@@ -91,8 +111,7 @@ func encodeStateRecord(c *casetable.Case, w *casetable.Words) (key, value []byte
 	return key, group.AppendOffset(nil, o)
 }
 
-// readState reports the state in the log of a topic. The items with the word "archived" are a later part of the log,
-// which only the archive has. With "brief", the request asks only for offsets.
+// readState reports the state in the log of a topic.
 func readState(c *casetable.Case, topic string) {
 	later := &stateReader{topic: topic}
 	var local [][]byte
@@ -137,13 +156,14 @@ func reportState(c *casetable.Case, state coordinatorState) {
 }
 
 func TestReadCommittedOffsets(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, stateLegend, `
+# The last readable record of a group gives its position. A brief request reads none.
 | commit=5 => a at 5 in t#id-1
 | commit=5 without-id => a at 5 in t-1
 | commit=5 | commit=3 | commit=4 name=b => a at 3 in t#id-1; b at 4 in t#id-1
-| commit=5 | commit=5 deleted => nothing
+| commit=5 | commit=5 deleted => no state
 | commit=5 | garbage | commit=6 => a at 6 in t#id-1
-brief | commit=5 => nothing
+brief | commit=5 => no state
 
 # A consumer has read up to the offsets of an open transaction, and gets those of a topic back when it is undeleted.
 | commit=3 | commit=5 pending => a at 5 in t#id-1
@@ -157,11 +177,12 @@ brief | commit=5 => nothing
 }
 
 func TestReadShareState(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, stateLegend, `
+# A share group is at its start offset, unless it has none or was deleted.
 | share=3 => a at 3 in #id-1
 | share=0 => a at 0 in #id-1
-| share=-1 => nothing
-| share=3 | share=3 deleted => nothing
+| share=-1 => no state
+| share=3 | share=3 deleted => no state
 
 # A share group has passed every offset up to the end of its last span.
 | share=3 delivered=4-5 => a at 6 in #id-1
@@ -170,17 +191,18 @@ func TestReadShareState(t *testing.T) {
 }
 
 func TestReadTransactions(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, stateLegend, `
+# A transaction is open until it is complete or deleted. Its decision may have raised the producer epoch.
 | state=Ongoing => a is open in t-1 from epoch 7
 | state=PrepareCommit => a is open in t-1 from epoch 6; decided
 | state=PrepareAbort => a is open in t-1 from epoch 6; decided
-| state=Ongoing | state=Ongoing deleted => nothing
+| state=Ongoing | state=Ongoing deleted => no state
 
 # A complete transaction is listed only if its batches can be told from those of the next one.
 | state=CompleteCommit bumped => a is complete; committed epoch 6
-| state=CompleteCommit => nothing
-| state=CompleteAbort bumped => nothing
-| state=Empty => nothing
+| state=CompleteCommit => no state
+| state=CompleteAbort bumped => no state
+| state=Empty => no state
 
 # The archive lists every one, because it must end a transaction that is open in the replica.
 | state=Ongoing | archived state=CompleteAbort => a is complete

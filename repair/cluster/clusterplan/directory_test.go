@@ -42,10 +42,21 @@ func readSegment(c *casetable.Case, disk *vfstest.Mem) []byte {
 	return content
 }
 
-// TestRecoverStoppedDirectory plans and applies a recovery with real files. The repair restores the corrupt
-// batch.
+var stoppedDirectoryLegend = casetable.Legend{
+	Words: barenode.LogWords + orderWords + `
+running  A node holds the lock of the directory.
+`,
+	Results: lossResults + exitResults + `
+running           No plan is made, and the error has the code exit.Running.
+N intact records  The segment file has N intact records after the application.
+repaired          A second plan finds nothing to do.
+`,
+}
+
+// TestRecoverStoppedDirectory plans and applies a recovery with real files.
 func TestRecoverStoppedDirectory(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, stoppedDirectoryLegend, `
+# The repair restores the corrupt batch, but only if the loss of the metadata is accepted and no node is running.
 log=1111 corrupt=1 => metadata lost; total unknown; rejected; 3 intact records
 log=1111 corrupt=1 accept=unknown => metadata lost; total unknown; 4 intact records; repaired
 log=1111 running => running
@@ -77,10 +88,32 @@ log=1111 running => running
 	})
 }
 
-// TestStagedRepair stages the repair of a corrupt batch, and then takes the steps in do=. A decision is stored and
-// carried out.
+var stagedRepairLegend = casetable.Legend{
+	Words: barenode.LogWords + `
+do=STEP,STEP  The steps:
+              start, hold, undo, cancel: the node stores this decision, and carries it out.
+              cancel-unconfirmed: the same for a cancellation that the decider has not confirmed.
+              start-other: the decision start arrives for another attempt.
+              stage, stage-other: the node is asked to stage the same attempt, or another one.
+              lose-plan: the file of the staged plan is removed.
+              fill-disk: the disk becomes full.
+`,
+	Results: `
+stale                      A request to stage returns repair.ErrStale.
+no space                   A request to stage returns repair.ErrNoSpace.
+start, hold, undo, cancel  The last decision that the node has carried out.
+pending                    The staged attempt is not finished.
+has failed                 The node has stored that the repair has failed.
+abandoned epoch N          The node remembers that this recovery epoch may have begun.
+repaired                   The segment file has changed.
+follow-up                  The node has stored the follow-up.
+`,
+}
+
+// TestStagedRepair stages the repair of a corrupt batch for an attempt in recovery epoch 4, and then takes some steps.
 func TestStagedRepair(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, stagedRepairLegend, `
+# The files change only with the decision start or hold. A held repair can be started or undone.
 log=111 corrupt=1 => pending
 log=111 corrupt=1 do=start => start; repaired; follow-up
 log=111 corrupt=1 do=hold => hold; pending; repaired; follow-up
@@ -141,10 +174,25 @@ log=111 corrupt=1 do=cancel,fill-disk,stage-other => no space; cancel
 	})
 }
 
-// TestChooseLevel reports how much of the logs an examination reads. intact=N means that they were found intact that
-// many minutes ago.
+var chooseLevelLegend = casetable.Legend{
+	Words: `
+depth=DEPTH     The request asks for no verification (empty), for one ("verify"), or for one unless the logs were
+                recently found intact ("once").
+deep            The operator has asked for a deep examination.
+running         The directory is that of a running node.
+intact=MINUTES  The logs were found intact this long ago.
+`,
+	Results: `
+startup  The examination reads what a startup reads.
+batches  It reads all batches.
+records  It also decodes their records.
+`,
+}
+
+// TestChooseLevel reports how much of the logs an examination reads.
 func TestChooseLevel(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, chooseLevelLegend, `
+# An examination reads as much as the request asks for. For "once", a verification counts for an hour.
 depth= => startup
 depth=verify => batches
 depth=verify deep => records
@@ -164,14 +212,28 @@ depth=once intact=60 => batches
 	})
 }
 
-// TestReadOffer reports the holes of a source that supplies the offsets from first=N on. The log keeps its records
-// before keep=N, and lacks those in hole=FIRST-LAST. A plan must promise no batch that the node cannot copy.
+var readOfferLegend = casetable.Legend{
+	Words: barenode.LogWords + `
+# The log of a case is that of the source.
+first=N          The source supplies the offsets from N on; by default from 0.
+keep=N           The replica keeps its own records before N.
+hole=FIRST-LAST  The replica lacks these records.
+`,
+	Results: `
+hole FIRST-LAST  The source cannot supply these records.
+no hole          The source can supply all records that the replica needs.
+`,
+	Default: "no hole",
+}
+
+// TestReadOffer reports the holes in the offer of a source. A plan must promise no batch that the node cannot copy.
 func TestReadOffer(t *testing.T) {
-	casetable.Run(t, `
-log=11111 keep=2 => nothing
+	casetable.Run(t, readOfferLegend, `
+# Only the records that the replica needs count: those after the kept ones, and those in its holes.
+log=11111 keep=2 => no hole
 log=11111 keep=2 corrupt=3 => hole 3-3
 log=11111 keep=2 corrupt=2 => hole 2-2
-log=11111 keep=2 corrupt=1 => nothing
+log=11111 keep=2 corrupt=1 => no hole
 log=11111 keep=2 corrupt=1 hole=0-1 => hole 1-1
 log=11111 keep=2 first=2 hole=0-1 => hole 0-1
 `, func(c *casetable.Case) {

@@ -29,52 +29,25 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// A fake cluster has three voters and the partition t-0. A case describes it with these words:
-//
-//	replicas=NODES isr=NODES leader=N  the metadata; by default the nodes 1 and 2, all of them, and the first one
-//	lost=NODES keep=N without-archive  the choice of the operator
-//	offline                            the plan is for stopped directories
-//	archive=LOG                        the archived log; see parseCopy
-//	head=N manifest=N                  the newest manifest in the metadata, and in the store
-//	unreadable-archive forked-archive written-archive empty-store
-//	archive-keep=N                     the records of the replicas from this offset on give way to the archive
-//	archived-topic=INDEX               the archive has a further topic, which was created at this Raft index
-//	promised=END                       an unfinished plan has counted these records, and no loss
-//
-// One item follows for each of the nodes 1, 2 and 3. Such a node waits for an active controller, unless it has one of
-// the words serving, stopped, starting and silent. Its other words are:
-//
-//	log=LOG ...        its replica; see parseCopy
-//	empty excluded     it has no files, or files that the cluster has left out
-//	diverged           it is on the other branch of the cluster
-//	problem=CODE       a finding in its files; "no-start" means that the node exits
-//	repair=LOSS        it needs a repair, which loses FIRST-LAST, raft, unidentified or nothing
-//	refills=FIRST-LAST rereads=N  that repair leaves records to the archive, or moves the group "g" back
-//	may-lack-records   the examination finds that its replicas may be incomplete
-//	hidden-hole=FIRST-LAST  damage that only a read of all its batches finds
-//	rolled-back        the examination lists its replica as one that has gone back in time
-//	recovery=ID        the recovery that has begun its recovery epoch 1
-//	unreadable         nothing can be collected from its files
-//	shortfall          it has stored a shortfall of an earlier plan
-//	no-identity        it has lost its identity; its WAL belongs to node directory=N, by default to itself
-//	other-topic        its replica is that of a topic which the metadata lacks
-//	claims-id=N other-cluster outdated  what else a survey may find
-//	stalled=NODES      t-0 waits for these nodes, or with "no-candidate" has no running replica
-//	unrepairable awaits-archive busy  what it reports while it serves
-//	staged=DECISION    it has staged an earlier attempt, and with "decides" is its decider; otherwise node 1 is
-//	fails=OP lacks=OP  it fails a request, or its release does not know it
-//	halted-repair=LOSS later-log=LOG  what it has once it is halted, and once the plan has a follow-up
-//	serves=END         the log end that the check of the outcome finds on it; with "no-leader" it finds none
-//	changes-when-staged apply-fails=WHY never-finishes restarts-as=STATE repairing cancelled-by-rival
-//	never-halts        how an application goes wrong
-
 var (
 	topicID     = [16]byte{1}
 	partitionT0 = ident.PartitionName{Topic: "t"}
 )
 
-// parseCopy returns a log with one leader epoch for each offset, such as 1122. Its other words are start=N, hw=N,
-// expected=N, hole=FIRST-LAST, open-end, old-disk, damaged and leading.
+// copyWords is the legend of the words that parseCopy reads.
+const copyWords = `
+log=EPOCHS       A log, with one digit for each offset from 0 on. The digit is the leader epoch of the record.
+start=N          The log start offset.
+hw=N             The high watermark of the log; by default its end.
+expected=N       The log end before any damage; by default the present end.
+hole=FIRST-LAST  These offsets cannot be read.
+open-end         The log may have had records after its expected end.
+old-disk         The disk of the log is known to have gone back in time.
+damaged          The log needs a repair.
+leading          The log serves clients, and continues as it is.
+`
+
+// parseCopy returns a log with one leader epoch for each offset, such as 1122.
 func parseCopy(w *casetable.Words, log string) inventory.Copy {
 	end := int64(len(log))
 	c := inventory.Copy{
@@ -111,6 +84,85 @@ func parseLoss(w *casetable.Words, text string, isReplicated bool) change {
 	}
 	return change{Loss: []replicaLoss{{Loss: l, IsReplicated: isReplicated}}}
 }
+
+// clusterWords is the legend of the words that a fakeCluster and its nodes read.
+const clusterWords = copyWords + `
+# The cluster has three voters and the partition t-0. NODES has one digit for each node.
+replicas=NODES          The replicas of t-0; by default the nodes 1 and 2.
+isr=NODES               Its ISR; by default all replicas.
+leader=N                Its leader, or -1 for none; by default the first member of the ISR.
+promised=END            An unfinished plan has counted the records before END, and no loss of an unknown size.
+# The operator:
+lost=NODES              The operator declares these nodes lost.
+keep=N                  The operator keeps the branch of this node.
+without-archive         The operator accepts the loss of what only the archive has.
+offline                 The operator plans for stopped directories, and not through a running node.
+# The archive:
+head=N                  The number of the newest manifest in the metadata. By default, the cluster has no archive.
+manifest=N              The number of the newest manifest in the store; by default the same. With 0, the nodes lack
+                        the URL of the archive.
+empty-store             The nodes have the URL, but the store has no manifest.
+archive=EPOCHS          The log of t-0 in the archive, in the notation of log=.
+archive-keep=N          The records of the replicas from this offset on give way to the archive.
+archived-topic=INDEX    The archive has a further topic, which was created at this Raft index. The Raft logs of the
+                        nodes end at index 50.
+unreadable-archive      The store fails.
+forked-archive          The archive has a fork.
+written-archive         A cluster is still writing to the archive.
+# The items are the nodes 1, 2 and 3, each with its replica. By default, a node waits for an active controller.
+serving                 The node serves.
+stopped                 The node responds, but is stopped.
+starting                The node is starting.
+silent                  The node does not respond.
+outdated                The node runs a release that cannot take part in a plan.
+other-cluster           The node belongs to another cluster.
+claims-id=N             The node responds with this node ID.
+diverged                The node is on the other branch of the cluster.
+recovery=ID             The node is in recovery epoch 1, which this recovery has begun.
+shortfall               The node has stored that an earlier plan has missed seven promised records.
+staged=DECISION         The node has staged an earlier attempt, which is undecided, or has the decision start, hold,
+                        cancel or undo.
+decides                 The node is the decider of that attempt. Otherwise node 1 is.
+fails=OP                The node fails this request.
+lacks=OP                The release of the node does not know this request.
+# What a serving node reports:
+stalled=NODES           t-0 needs an unclean election. It waits for these nodes, which may be none.
+no-candidate            No running node has a replica of the stalled partition.
+unrepairable            t-0 is not served, and only a repair plan can fix this replica.
+awaits-archive          t-0 is not served, because it waits for an unreadable archive.
+busy                    The node keeps writing, so its files cannot be examined until it is halted.
+# What the examination of a node finds:
+empty                   The node has no files.
+excluded                The node has files that the cluster has left out, and would start empty.
+unreadable              Nothing can be collected from its files.
+no-start                The node cannot start with its files.
+no-identity             The node has lost its identity file.
+directory=N             The WAL of that node belongs to the directory of node N; by default to its own.
+other-topic             Its replica belongs to a topic that the metadata lacks.
+problem=CODE            Its files have a finding with this code of package diagcode.
+rolled-back             Its replica is listed as one that has gone back in time.
+may-lack-records        Its replicas may be incomplete.
+hidden-hole=FIRST-LAST  Its replica has damage that only a read of all batches finds.
+repair=LOSS             The node needs a repair. That repair loses:
+                        FIRST-LAST: these records of t-0. FIRST- is a loss with an unknown end.
+                        raft: two entries of the Raft log.
+                        unidentified: records of unknown partitions.
+                        nothing: no record.
+refills=FIRST-LAST      The repair leaves these records to the archive.
+rereads=N               The repair moves the group "g" back by N records.
+# How a node behaves during an application:
+never-halts             The node ignores the request to halt.
+halted-repair=LOSS      Once the node is halted, its repair loses this in place of repair=.
+changes-when-staged     The staged repair differs from the planned one.
+cancelled-by-rival      Another application has cancelled the attempt on this node.
+never-finishes          The node stores a decision, but never carries it out.
+apply-fails=WHY         The node starts, and reports that its repair has failed.
+restarts-as=STATE       After its start, the node is stopped, silent or starting.
+later-log=EPOCHS        Once the node has a follow-up, its replica is this in place of log=.
+repairing               The node reports for ever that the follow-up is repairing t-0.
+serves=END              The check of the outcome finds that the node serves the offsets before END; by default all.
+no-leader               The check of the outcome finds that the node does not lead.
+`
 
 type fakeCluster struct {
 	*Cluster
@@ -562,6 +614,18 @@ func (n *fakeNode) decide(r *request) {
 		}
 	}
 }
+
+// lossResults explains what reportLoss reports.
+const lossResults = `
+N from the archive          The archive supplies N records of a partition.
+lost [{FIRST LAST}]         A partition loses these records.
+unknown from N              A partition may lose an unknown number of records, from this offset on.
+groups [G] reread map[G:N]  The offsets of these groups may go back, and group G reads N records again.
+metadata lost               Changes of the metadata are lost, or may be.
+total N                     The count that an operator must accept, or "unknown". Without this part, the plan loses
+                            nothing.
+N unread                    The plan does not read N places that may have the lost records.
+`
 
 // reportLoss reports what a plan says about the records.
 func reportLoss(c *casetable.Case, l *Loss) {

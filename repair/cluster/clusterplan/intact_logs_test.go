@@ -50,35 +50,55 @@ func writeRaftState(c *casetable.Case, state string) vfs.FS {
 	return disk
 }
 
+var examineRaftAgainLegend = casetable.Legend{
+	Words: `
+# The earlier examination has found a torn tail, and "raft-gone" if the Raft state was missing.
+then=STATE        The Raft state at the earlier examination; by default intact.
+now=STATE         The present Raft state: intact, which is the default, missing, diverged or unreadable.
+grown             The Raft log has a further entry by now.
+other-problem     The earlier examination has found something else wrong with the Raft state.
+forgotten         The earlier examination was not remembered.
+minutes=N         The age of the earlier examination.
+fingerprint=TEXT  The present fingerprint of the files; by default the earlier one.
+depth=DEPTH       The depth in the request; by default "once".
+steps=KIND,KIND   The steps in the request.
+`,
+	Results: `
+reused      The examination is completed from the remembered one. The codes of its findings follow.
+not reused  The examination must read the WAL.
+`,
+	Default: "not reused",
+}
+
 // TestExamineRaftAgain reports whether a remembered examination saves the next one from reading the WAL, and which of
-// its problems remain. The Raft state was then=STATE, and is now=STATE; by default it is intact. "grown" means that the
-// Raft log has a further entry by now.
+// its findings remain.
 func TestExamineRaftAgain(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, examineRaftAgainLegend, `
+# An examination of unchanged files is reused with its findings.
 => reused; torn-tail
 then=missing now=missing => reused; torn-tail; raft-gone
 minutes=10 => reused; torn-tail
 
 # The examination must be recent and of the same files, and the request must not ask for another depth.
-forgotten => nothing
-minutes=11 => nothing
-fingerprint=other => nothing
-depth=verify => nothing
-depth= => nothing
+forgotten => not reused
+minutes=11 => not reused
+fingerprint=other => not reused
+depth=verify => not reused
+depth= => not reused
 
 # Without a recovery, the Raft state must be the same too.
-grown => nothing
-then=missing => nothing
-other-problem then=missing now=missing => nothing
-now=diverged => nothing
-now=unreadable => nothing
+grown => not reused
+then=missing => not reused
+other-problem then=missing now=missing => not reused
+now=diverged => not reused
+now=unreadable => not reused
 
 # A recovery removes the problems of raft/, if it leaves a usable state. Any other step may change the logs.
 steps=recovery then=missing => reused; torn-tail
 steps=recovery then=missing now=missing => reused; torn-tail; raft-gone
-steps=recovery now=missing => nothing
-steps=repair => nothing
-steps=recovery,repair then=missing => nothing
+steps=recovery now=missing => not reused
+steps=repair => not reused
+steps=recovery,repair then=missing => not reused
 `, func(c *casetable.Case) {
 		d, then := &directory{path: "/data"}, c.Value("then", "intact")
 		survivor, err := quorum.CollectWithoutWAL(writeRaftState(c, then), d.path, time.Now())
@@ -121,14 +141,27 @@ steps=recovery,repair then=missing => nothing
 	})
 }
 
+var verificationLegend = casetable.Legend{
+	Words: `
+corrupt=CODE  The verification has found corruption with this code of package diagcode.
+torn=CODE     It has found an interrupted write with this code.
+`,
+	Results: `
+remembered  The logs count as intact.
+forgotten   The next examination must verify them again.
+`,
+	Default: "forgotten",
+}
+
 // TestVerificationIsRemembered reports whether a verification spares the next examination from reading all batches.
 func TestVerificationIsRemembered(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, verificationLegend, `
+# A verification is remembered unless it finds corruption in the logs, or the directory lacks its identity.
 => remembered
 corrupt=raft-damaged => remembered
-corrupt=log-damaged => nothing
+corrupt=log-damaged => forgotten
 torn=log-damaged => remembered
-corrupt=identity-lost => nothing
+corrupt=identity-lost => forgotten
 `, func(c *casetable.Case) {
 		d, e := &directory{}, &examination{}
 		d.logsIntactAt.Store(new(time.Now()))

@@ -11,8 +11,14 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// newCountedPartition returns partition 0 of a topic, with ten kept records. "loses-end" and "loses-hole" make it a
-// suspect with that loss, and "leading" one whose log continues as it is.
+// countedWords is the legend of the words that newCountedPartition reads.
+const countedWords = `
+loses-end   The partition loses an unknown number of records from offset 10 on.
+loses-hole  The partition loses the offsets 4 and 5.
+leading     Its log serves clients, and continues as it is.
+`
+
+// newCountedPartition returns partition 0 of a topic, with ten kept records.
 func newCountedPartition(topic string, w *casetable.Words) *partitionEvidence {
 	e := &partitionEvidence{topic: &metadata.Topic{Name: topic}}
 	e.Topic = topic
@@ -27,30 +33,49 @@ func newCountedPartition(topic string, w *casetable.Words) *partitionEvidence {
 	return e
 }
 
-// TestAbortedTransactions has t-0 as its first item, with a transaction of producer epoch 7 that is open at its end or
-// is interrupted by a hole. The second item is the log of the coordinator, with the epoch of its last transaction.
+var abortedTransactionsLegend = casetable.Legend{
+	Words: countedWords + `
+# The first item is t-0.
+open             The transaction is open at the end of the log.
+interrupted      On one replica, a hole at the offsets 4 and 5 interrupts the transaction.
+mirrored         The topic is a mirror of a topic in another cluster.
+# The second item is the log of the transaction coordinator.
+ongoing=EPOCH    The coordinator has an open transaction in t-0, with this producer epoch.
+decided          It has decided to commit or to abort that transaction.
+committed=EPOCH  It has committed the transaction with this producer epoch.
+`,
+	Results: `
+aborted      The plan lists the transaction as aborted.
+not aborted  The plan lists no transaction.
+`,
+	Default: "not aborted",
+}
+
+// TestAbortedTransactions reports whether a plan states that it aborts a transaction of producer epoch 7.
 func TestAbortedTransactions(t *testing.T) {
-	casetable.Run(t, `
-| open | => nothing
+	casetable.Run(t, abortedTransactionsLegend, `
+# An open transaction is aborted if its partition or its coordinator loses its end. That does not apply to a log that
+# continues as it is, or to a mirror.
+| open | => not aborted
 | open loses-end | => aborted
-| open loses-end leading | => nothing
-| open loses-end mirrored | => nothing
+| open loses-end leading | => not aborted
+| open loses-end mirrored | => not aborted
 | open | loses-end => aborted
-| open | loses-end leading => nothing
+| open | loses-end leading => not aborted
 
 # The coordinator finishes a transaction that it knows, unless it may have lost the decision.
-| open loses-end | ongoing=7 => nothing
+| open loses-end | ongoing=7 => not aborted
 | open loses-end | ongoing=8 => aborted
 | open | loses-end ongoing=7 => aborted
-| open | loses-end ongoing=7 decided => nothing
-| open loses-end | committed=7 => nothing
+| open | loses-end ongoing=7 decided => not aborted
+| open loses-end | committed=7 => not aborted
 | open loses-end | committed=6 => aborted
 
 # A hole aborts a transaction only if no other copy fills it.
 | interrupted loses-hole | => aborted
-| interrupted loses-end | => nothing
+| interrupted loses-end | => not aborted
 | interrupted open loses-hole | => aborted
-| interrupted open loses-hole | ongoing=7 => nothing
+| interrupted open loses-hole | ongoing=7 => not aborted
 `, func(c *casetable.Case) {
 		data, state := c.Items[0], c.Items[1]
 		e, coordinator := newCountedPartition("t", data), newCountedPartition(metadata.TransactionTopic, state)
@@ -93,10 +118,25 @@ func parsePositions(c *casetable.Case, key string) (state coordinatorState) {
 	return state
 }
 
-// TestGroupPositions has the commits of the log that continues, of the archive after its end, and of a node that is set
-// aside. It reports the positions that t-0 must not reuse, and the groups that may go back.
+var groupPositionsLegend = casetable.Legend{
+	Words: countedWords + `
+# A case describes the log of the group coordinator. t-0 keeps ten records.
+kept=GROUP:OFFSET,...      The commits for t-0 in the log that continues.
+archived=GROUP:OFFSET,...  The commits in the archive, after the end of that log.
+aside=GROUP:OFFSET,...     The commits on a node that is set aside.
+dropped                    That node is on the branch that the plan drops.
+`,
+	Results: `
+positions [{GROUP OFFSET}]  The committed offsets that remain.
+groups [GROUP]              The offsets of these groups may go back.
+rereads map[GROUP:N]        The group reads N records again.
+`,
+}
+
+// TestGroupPositions reports the positions that t-0 must not reuse, and the groups that may go back.
 func TestGroupPositions(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, groupPositionsLegend, `
+# The last kept or archived commit of a group counts. If the log loses its end, every known group may go back.
 kept=a:3 => positions [{a 3}]
 kept=a:3,b:4 archived=a:2 => positions [{b 4} {a 2}]
 kept=a:3 loses-end => positions [{a 3}]; groups [a]

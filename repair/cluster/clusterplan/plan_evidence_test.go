@@ -67,7 +67,7 @@ func TestWhichReplicaProvesTheEnd(t *testing.T) {
 		e.Copies = []inventory.Copy{h.Copy}
 		e.resolve()
 		if isProven := e.result.UnknownFrom == nil; isProven != test.want {
-			t.Errorf("%s: the end is proven: %v", name, isProven)
+			t.Errorf("a replica %s proves the end: %v; want %v", name, isProven, test.want)
 		}
 	}
 }
@@ -87,18 +87,37 @@ func TestPlanNamesTransactionWithLostMarker(t *testing.T) {
 		}
 		p.addAborted([]*partitionEvidence{coordinator, e})
 		if got := p.tally.rest.Aborted; len(got) != wantAborted {
-			t.Errorf("with an ongoing transaction of epoch %d, the plan aborts %v", epoch, got)
+			t.Errorf("with an ongoing transaction of epoch %d, the plan aborts %v; want %d transactions",
+				epoch, got, wantAborted)
 		}
 	}
 }
 
+var listEvidenceLegend = casetable.Legend{
+	Words: `
+suspect=TOPIC  Partition 0 of this topic may lose records.
+recount        The planner only counts the records again, before an election.
+moving         A replica of the suspect takes writes until its node is halted.
+deleted        The topic t has been deleted.
+`,
+	Results: `
+TOPIC           The plan reads this topic. The following parts describe it.
+counted         The plan counts its loss.
+end unprovable  No replica can prove its end.
+moving          Its end is still moving.
+reads no topic  The plan reads nothing.
+`,
+	Default: "reads no topic",
+}
+
 // TestListEvidence reports the topics that a plan reads for some suspects, and what it knows of their ends.
 func TestListEvidence(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, listEvidenceLegend, `
+# A plan reads each suspect that still exists. Except for a recount, it also reads the logs of the coordinators.
 suspect=t => __consumer_offsets; __transaction_state; t; counted
 suspect=t recount => t; counted
 suspect=t recount moving => t; counted; end unprovable; moving
-suspect=t recount deleted => nothing
+suspect=t recount deleted => reads no topic
 
 # A transaction whose state is lost may be open in any partition.
 suspect=__transaction_state => __consumer_offsets; __transaction_state; counted; t

@@ -9,10 +9,43 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// fake_cluster_test.go has the words of these tables.
+// planLegend is the legend of the tables that makePlan decides.
+var planLegend = casetable.Legend{
+	Words: clusterWords + `
+says=TEXT  The diagnosis must contain TEXT, in which "_" stands for a space.
+follow-up  The result also has the follow-up that the nodes store.
+`,
+	Results: lossResults + `
+# These parts come before the loss:
+fails                       The planner returns an error.
+behind the archive          The archive is newer than the metadata of all nodes.
+blocked                     No plan can be made until the operator acts.
+no plan                     There is nothing to apply.
+plan without steps          There is a plan to apply, but it has no step for any node, no election and no loss.
+committed                   An earlier plan only has to be finished.
+held                        That plan can still be undone.
+awaits the start            The stopped nodes repair their damage when they start.
+consent                     The plan gives the stopped nodes a consent that they lack.
+N: STEP STEP                The steps of node N: identity, repair, recovery or set-aside. "with FIRST-LAST" names
+                            records that only the files which are set aside have.
+elects                      The plan makes an unclean election.
+offers to lose [NODES]      The plan offers the option to declare these nodes lost.
+# These parts describe the follow-up:
+promises K of U in epoch E  The partition keeps the offsets before K, has used those before U, and has the leader
+                            epoch E after the plan.
+saw a rollback              The plan knows of a replica that has gone back in time.
+holes                       A replica has damaged batches.
+set aside                   A node refills the partition from the files that it sets aside.
+claims [{FIRST END}]        The check of the outcome requires the offsets from FIRST to before END.
+copies [{FIRST END}]        No intact replica has these claimed offsets.
+epochs [{EPOCH OFFSET}]     The check requires these leader epochs, each from its offset on.
+manifest N                  The follow-up names this manifest of the archive.
+without the archive         The follow-up does without the archive.
+`,
+	Default: "plan without steps",
+}
 
-// makePlan reports the plan for a fake cluster. says=TEXT requires a part of the diagnosis, with "_" for a space. With
-// "follow-up", the result also has what the nodes store.
+// makePlan reports the plan for a fake cluster.
 func makePlan(c *casetable.Case) {
 	f := newFakeCluster(c)
 	s, err := f.settledSurvey(c.Context())
@@ -82,7 +115,9 @@ func reportFollowUp(c *casetable.Case, p *planner) {
 }
 
 func TestPlanNeedsConsistentResponses(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, planLegend, `
+# There is no plan if the operator's choice contradicts the responses, or if a node is not ready, fails its examination
+# or does not fit into the cluster.
 lost=2 says=responds | | | => blocked
 lost=4 says=and_not | | | => blocked
 keep=3 says=not_among | | | silent => blocked
@@ -101,18 +136,19 @@ says=which_cluster | no-identity | silent | silent => blocked
 
 # Only the decider knows whether a staged plan was committed.
 says=only_node_1 | silent | staged=undecided | => blocked; offers to lose [1]
-lost=1 | silent | staged=undecided | => nothing
-| silent | staged=cancel | => nothing
-| staged=undecided decides | staged=undecided | => nothing
+lost=1 | silent | staged=undecided | => plan without steps
+| silent | staged=cancel | => plan without steps
+| staged=undecided decides | staged=undecided | => plan without steps
 | silent | staged=start | => committed
 | staged=hold decides | staged=undecided | => committed; held
 `, makePlan)
 }
 
 func TestPlanWithController(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, planLegend, `
+# A cluster whose nodes all serve needs no plan. A stopped node with intact files needs one, but no step.
 | serving | serving | serving => no plan
-| serving | serving | stopped => nothing
+| serving | serving | stopped => plan without steps
 
 # An unclean election needs every node that the partition waits for to be gone.
 isr=1 leader=-1 | silent | serving log=111 stalled=1 | serving => no plan; offers to lose [1]
@@ -164,7 +200,7 @@ replicas=1 leader=-1 follow-up | stopped excluded log=111 | serving | serving =>
 }
 
 func TestPlanWithArchive(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, planLegend, `
 # The archive reduces the loss, so a plan that loses records must read it.
 head=5 archive=1111 | serving log=111 expected=5 damaged stalled= | serving | serving => elects; 1 from the archive; lost [{4 4}]; total 1
 head=5 unreadable-archive says=cannot_be_read | serving log=111 expected=5 damaged stalled= | serving | serving => blocked
@@ -203,7 +239,8 @@ lost=23 head=5 written-archive says=still_writing | log=11 | silent | silent => 
 }
 
 func TestPlanWithoutController(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, planLegend, `
+# A majority with intact files needs no plan. A node gets a step for its damage, and blocks the plan if no step helps.
 | log=111 | log=111 | => no plan
 | log=111 | log=111 | silent => no plan
 | log=111 repair=nothing | log=111 | => 1: repair
@@ -247,7 +284,8 @@ replicas=1 | log=11 repair=2-3 | | => 1: repair; lost [{2 3}]; total 2
 }
 
 func TestPlanPromisesWhatItKeeps(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, planLegend, `
+# For each partition that a plan lists, the follow-up promises the kept and the used offsets, and claims the kept ones.
 follow-up | serving log=1122 hole=1 expected=6 damaged stalled= | serving | serving => elects; lost [{1 1} {4 5}]; total 3; promises 4 of 6 in epoch 3; holes; claims [{0 1} {2 4}]; epochs [{1 0} {2 2}]
 follow-up head=5 archive=1111 | serving log=111 hole=1 expected=4 damaged stalled= | serving | serving => elects; 2 from the archive; promises 4 of 4 in epoch 3; holes; claims [{0 4}]; copies [{1 2} {3 4}]; epochs [{1 0}]
 follow-up | stopped problem=rolled-back | serving log=111 open-end stalled= | serving => elects; unknown from 3; total unknown; promises 3 of 3 in epoch 3; saw a rollback; claims [{0 3}]; epochs [{1 0}]
@@ -261,21 +299,32 @@ follow-up | serving log=1122 | serving log=1122 | stopped repair=nothing => 3: r
 `, makePlan)
 }
 
+var digestLegend = casetable.Legend{
+	Words: clusterWords,
+	Results: `
+new ID          No earlier case has a plan with the same ID.
+the ID of CASE  An earlier case has the same ID. No case expects this.
+no plan         The plan has no ID. No case expects this.
+`,
+	Default: "new ID",
+}
+
 // TestDigest requires another ID for each of these plans, so that an operator approves only what was shown.
 func TestDigest(t *testing.T) {
 	caseByID := map[string]string{}
-	casetable.Run(t, `
-replicas=1 | stopped log=1111 repair=1-2 | serving | serving => nothing
-replicas=1 | stopped log=1111 repair=0-1 | serving | serving => nothing
-replicas=1 | stopped log=1111 repair=4- | serving | serving => nothing
-replicas=1 | stopped log=111 repair=3- | serving | serving => nothing
-| stopped repair=nothing | serving | serving => nothing
-| serving | stopped repair=nothing | serving => nothing
-| stopped excluded | serving | serving => nothing
-| stopped repair=unidentified | serving | serving => nothing
-without-archive | stopped repair=nothing | serving | serving => nothing
-lost=23 head=5 | log=111 | silent | silent => nothing
-lost=23 head=6 | log=111 | silent | silent => nothing
+	casetable.Run(t, digestLegend, `
+# Plans that differ in a step, a loss, a choice of the operator or the manifest have different IDs.
+replicas=1 | stopped log=1111 repair=1-2 | serving | serving => new ID
+replicas=1 | stopped log=1111 repair=0-1 | serving | serving => new ID
+replicas=1 | stopped log=1111 repair=4- | serving | serving => new ID
+replicas=1 | stopped log=111 repair=3- | serving | serving => new ID
+| stopped repair=nothing | serving | serving => new ID
+| serving | stopped repair=nothing | serving => new ID
+| stopped excluded | serving | serving => new ID
+| stopped repair=unidentified | serving | serving => new ID
+without-archive | stopped repair=nothing | serving | serving => new ID
+lost=23 head=5 | log=111 | silent | silent => new ID
+lost=23 head=6 | log=111 | silent | silent => new ID
 `, func(c *casetable.Case) {
 		f := newFakeCluster(c)
 		plan, err := f.Plan(c.Context(), f.choice)
@@ -286,13 +335,25 @@ lost=23 head=6 | log=111 | silent | silent => nothing
 	})
 }
 
-// TestLossOfRecovery reports what the recovery of a quorum states beyond its partitions. It may remove node 2.
+var lossOfRecoveryLegend = casetable.Legend{
+	Words: `
+removes     The recovery removes node 2 from the cluster.
+lost=NODES  The operator declares these nodes lost. A removed node that is not lost counts as empty.
+stale       The recovered metadata may lack committed changes.
+`,
+	Results: lossResults + `
+no loss  The recovery states no loss.
+`,
+	Default: "no loss",
+}
+
+// TestLossOfRecovery reports what the recovery of a quorum states beyond its partitions.
 func TestLossOfRecovery(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, lossOfRecoveryLegend, `
 # A lost leader may have acknowledged records with acks=1, even if the metadata is complete.
 removes lost=2 => total unknown
 removes => total unknown; 1 unread
-=> nothing
+=> no loss
 stale => metadata lost; total unknown
 `, func(c *casetable.Case) {
 		p := newTestPlanner("a", Choice{Lost: c.Nodes("lost", "")})

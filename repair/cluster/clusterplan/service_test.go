@@ -12,14 +12,26 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// These tables are about what a plan and its application conclude from the statuses alone. Each item is one of the
-// nodes 1, 2 and so on. It serves, unless it has state=STATE. Its other words are:
-//
-//	unserved offline unrepairable awaits-archive lacks-followers  the lists in which it reports the partition
-//	stalled=NODES no-candidate  the partition waits for these nodes, and no running node has a replica
-//	offsets                     the partition is one of the group coordinator
-//	under-min-isr loading young unfenced=NODES
-//	peers=NODES                 the registered nodes; by default itself
+// These tables are about what a plan and its application conclude from the statuses alone.
+
+// statusWords is the legend of the words that parseStatuses reads.
+const statusWords = `
+# The items are the statuses of the nodes 1, 2 and so on. NODES has one digit for each node.
+state=STATE      The node is waiting, starting or stopped. By default, it serves.
+young            The node has started so recently that the first election may still be running.
+peers=NODES      The registered nodes that it knows, in addition to itself.
+unfenced=NODES   Its metadata takes these nodes to be serving.
+loading          One of its coordinators has not read its state yet.
+under-min-isr    It reports a partition with fewer members in the ISR than min.insync.replicas.
+offsets          The following words are about a partition of the group coordinator, and not about t-0.
+unserved         The partition is not served.
+offline          The node's replica is offline.
+unrepairable     Only a repair plan can fix that replica.
+awaits-archive   The partition waits for an archive that the node cannot read.
+lacks-followers  Its high watermark cannot advance, because too few replicas are running.
+stalled=NODES    It needs an unclean election. It waits for these nodes, which may be none.
+no-candidate     No running node has a replica of the stalled partition.
+`
 
 func parseStatuses(c *casetable.Case) *survey {
 	s := &survey{}
@@ -65,37 +77,59 @@ func parseService(w *casetable.Words) *stats.Service {
 	return s
 }
 
+var settledLegend = casetable.Legend{
+	Words: statusWords,
+	Results: `
+settled      A plan may be made at once.
+not settled  The cluster may still change by itself, so the planner waits.
+`,
+	Default: "not settled",
+}
+
 // TestSurveyIsSettled reports whether a plan may be made at once.
 func TestSurveyIsSettled(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, settledLegend, `
+# A plan waits for a starting node, for the first election, and for the fencing of a stopped node.
 | | => settled
-| | state=starting => nothing
+| | state=starting => not settled
 | state=waiting => settled
-| state=waiting young => nothing
+| state=waiting young => not settled
 | young => settled
 | state=stopped | unfenced=2 => settled
-| state=stopped | unfenced=12 => nothing
+| state=stopped | unfenced=12 => not settled
 
 # An unserved partition may still repair itself, unless some node says that it waits for an operator.
-| unserved => nothing
+| unserved => not settled
 | unserved | stalled= => settled
 | unserved unrepairable => settled
 | unserved awaits-archive => settled
-| unserved | offsets stalled= => nothing
+| unserved | offsets stalled= => not settled
 
 # A partition that waits for a serving node continues by itself, once its leader has heard from that node.
-| unserved stalled=2 | => nothing
-| unserved stalled=23 | => nothing
-| unserved stalled= | stalled=1 => nothing
+| unserved stalled=2 | => not settled
+| unserved stalled=23 | => not settled
+| unserved stalled= | stalled=1 => not settled
 | unserved stalled=3 | => settled
 | unserved stalled=2 | state=stopped => settled
 `, func(c *casetable.Case) { c.ReportIf(parseStatuses(c).isSettled(), "settled") })
 }
 
-// TestWaitForService reports what an application does after the repairs, if the statuses do not change. The plan may
-// have declared lost=NODES.
+var waitForServiceLegend = casetable.Legend{
+	Words: statusWords + `
+lost=NODES  The plan has declared these nodes lost.
+`,
+	Results: `
+ends           The application stops waiting, without an error.
+waits          It still waits after minStallPatience.
+fails          It returns an error after that time.
+fails at once  It returns an error at its first check.
+`,
+}
+
+// TestWaitForService reports what an application does after the repairs, if the statuses do not change.
 func TestWaitForService(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, waitForServiceLegend, `
+# An application waits until all nodes and all partitions serve.
 | | => ends
 | | unserved => waits
 | | under-min-isr => waits
@@ -137,15 +171,27 @@ lost=3 | unserved lacks-followers loading => waits
 	})
 }
 
+var reviseRefillsLegend = casetable.Legend{
+	Words: statusWords + `
+without-archive  The operator accepts the loss of what only the archive has.
+`,
+	Results: `
+repairs    The replica counts as one that the plan must repair. Each entry in that list adds one part.
+no repair  The plan leaves the replica alone.
+`,
+	Default: "no repair",
+}
+
 // TestReviseRefills reports whether a plan repairs the files of a partition that was left to the archive.
 func TestReviseRefills(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, reviseRefillsLegend, `
+# A single node repairs an offline replica that waits for the archive, if the operator does without the archive.
 without-archive | offline awaits-archive => repairs
 without-archive | offline awaits-archive unrepairable => repairs
-| offline awaits-archive => nothing
-without-archive | awaits-archive => nothing
-without-archive | offline => nothing
-without-archive | offline awaits-archive peers=12 => nothing
+| offline awaits-archive => no repair
+without-archive | awaits-archive => no repair
+without-archive | offline => no repair
+without-archive | offline awaits-archive peers=12 => no repair
 `, func(c *casetable.Case) {
 		s := parseStatuses(c)
 		new(Cluster).newPlanner(s, Choice{WithoutArchive: c.Has("without-archive")}).reviseRefills()
@@ -155,17 +201,32 @@ without-archive | offline awaits-archive peers=12 => nothing
 	})
 }
 
-// TestSilentAddress reports whether a plan must wait for a silent address whose node ID is unknown, or is id=N. Each
-// item is a node that knows the address as that of a member, or of a former one.
+var silentAddressLegend = casetable.Legend{
+	Words: `
+id=N             The node ID of the silent address; by default it is unknown.
+lost=NODES       The operator declares these nodes lost.
+# Each item is a node that responds.
+knows=ROLE,ROLE  The node knows the address as that of a "member", or of a "former" one.
+`,
+	Results: `
+waits      More nodes are silent than the operator has declared lost.
+continues  The plan does not wait for the address.
+`,
+	Default: "continues",
+}
+
+// TestSilentAddress reports whether a plan must wait for an address that does not respond.
 func TestSilentAddress(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, silentAddressLegend, `
+# A plan waits for a silent address, unless its node is declared lost or has left the cluster. It has left if its ID is
+# unknown, a node knows it as a former member, and no node knows it only as a member.
 | => waits
 | knows=member => waits
-| knows=former | => nothing
-| knows=former,member => nothing
+| knows=former | => continues
+| knows=former,member => continues
 | knows=former | knows=member => waits
 id=3 | knows=former => waits
-lost=3 | => nothing
+lost=3 | => continues
 `, func(c *casetable.Case) {
 		s := parseStatuses(c)
 		s.absent = []stats.NodeRow{{Node: c.Int32("id", -1), Address: "silent"}}

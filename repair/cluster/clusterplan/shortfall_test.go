@@ -22,11 +22,17 @@ import (
 	"chronik.dev/chronik/test/casetable"
 )
 
-// linkedProcess is a node whose requests reach the real agents of the other nodes. Its item has these words:
-//
-//	serves=FIRST-LAST  it leads the partition, and has these offsets
-//	waiting silent     it does not serve, or does not respond
-//	fails-check lacks-check  it fails the check of claims, or its release does not know that request
+// linkedWords is the legend of the words that linkAgents reads.
+const linkedWords = `
+# The items are the nodes 1, 2 and so on.
+serves=FIRST-LAST  The node leads the partitions, and has these offsets.
+waiting            The node responds, but does not serve.
+silent             The node does not respond.
+fails-check        The node fails the check of claims.
+lacks-check        The release of the node does not know that request.
+`
+
+// linkedProcess is a node whose requests reach the real agents of the other nodes.
 type linkedProcess struct {
 	Process
 	all map[string]*linkedProcess // by address
@@ -102,18 +108,29 @@ func parseSpan(w *casetable.Words, text string) outcome.Ranges {
 	return outcome.Span(first, last+1)
 }
 
-// TestRecheckShortfalls gives node 1 a shortfall for each missing=FIRST-LAST, and reports what remains on its disk.
-// With "opens-late", its agent runs before its broker is open.
+var recheckLegend = casetable.Legend{
+	Words: linkedWords + `
+missing=FIRST-LAST  Node 1 has stored a shortfall: a partition did not serve these promised offsets.
+opens-late          The agent of node 1 runs before its broker is open.
+`,
+	Results: `
+FIRST-LAST    These offsets are still missing.
+no shortfall  No offset is missing any more.
+`,
+	Default: "no shortfall",
+}
+
+// TestRecheckShortfalls gives node 1 some shortfalls, and reports what remains on its disk after the next check.
 func TestRecheckShortfalls(t *testing.T) {
-	casetable.Run(t, `
+	casetable.Run(t, recheckLegend, `
 # A shortfall loses the offsets that any leader serves.
 missing=3-6 | | => 3-6
-missing=3-6 | serves=0-6 | => nothing
-missing=3-6 | | serves=0-6 => nothing
+missing=3-6 | serves=0-6 | => no shortfall
+missing=3-6 | | serves=0-6 => no shortfall
 missing=3-6 | | serves=0-4 => 5-6
 missing=3-6 | serves=0-3 | serves=6-9 => 4-5
 missing=0-1 missing=5-6 | | serves=0-3 => 5-6
-missing=3-6 opens-late | | serves=0-6 => nothing
+missing=3-6 opens-late | | serves=0-6 => no shortfall
 
 # A deletion does not deliver the missing records.
 missing=3-6 | | serves=5-9 => 3-4
@@ -121,9 +138,9 @@ missing=3-6 | | serves=5-9 => 3-4
 # Only serving nodes count. One that fails delays the check, but one of an earlier release does not.
 missing=3-6 | | serves=0-6 waiting => 3-6
 missing=3-6 | | serves=0-6 silent => 3-6
-missing=3-6 | serves=0-6 | silent => nothing
+missing=3-6 | serves=0-6 | silent => no shortfall
 missing=3-6 | serves=0-6 | fails-check => 3-6
-missing=3-6 | serves=0-6 | lacks-check => nothing
+missing=3-6 | serves=0-6 | lacks-check => no shortfall
 `, func(c *casetable.Case) {
 		p := linkAgents(c)
 		a, r := p.agent, &request{Op: opStoreOutcome}
@@ -151,7 +168,8 @@ missing=3-6 | serves=0-6 | lacks-check => nothing
 		resp, err := a.call(c.Context(), &request{Op: opReadShortfalls})
 		c.Must(err)
 		if len(resp.Shortfalls) != len(stored) || resp.Status.HasShortfall != (len(stored) > 0) {
-			c.Errorf("the node reports %v, and HasShortfall is %v", resp.Shortfalls, resp.Status.HasShortfall)
+			c.Errorf("the node reports %v, and HasShortfall is %v; want the stored shortfalls %v",
+				resp.Shortfalls, resp.Status.HasShortfall, stored)
 		}
 	})
 }
