@@ -335,6 +335,6 @@ func TestListingOpensNoFutureDirectory(t *testing.T) {
 		return perform()
 	})
 	if listed, err := ListManifests(t.Context(), s, manifestsPerDir-1, manifestsPerDir+1); len(listed) != 1 {
-		t.Errorf("got %v, %v", listed, err)
+		t.Errorf("ListManifests = %v, %v; want one manifest", listed, err)
 	}
 }
