@@ -42,7 +42,7 @@ func TestCheckBeforeWriting(t *testing.T) {
 		}
 		err := checkBeforeWriting(t.Context(), s, &metadata.Archive{Head: c.head, Writers: []string{"own"}})
 		if _, stops := errors.AsType[*StopError](err); stops != c.stops || (err != nil && !stops) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: checkBeforeWriting = %v; want a StopError: %v, and no other error", what, err, c.stops)
 		}
 	}
 }
