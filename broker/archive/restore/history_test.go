@@ -131,7 +131,8 @@ func TestLostHistoryNeedsConsent(t *testing.T) {
 			err = plan.Fill(t.Context(), newNode(t, plan, false).targets, FillOptions{})
 		}
 		if text := fmt.Sprint(err); !strings.Contains(text, "4 to 6") || !strings.Contains(text, "--accept-loss 1") {
-			t.Errorf("%s: got %v", fault, err)
+			t.Errorf("%s: the restore returned %v, want an error that names offsets 4 to 6 and --accept-loss 1",
+				fault, err)
 		}
 		_, n := s.restore("", 1)
 		n.check(t, "t", "1:a 3:b 7:d 10:e 11:f")

@@ -40,7 +40,7 @@ func TestParseWhen(t *testing.T) {
 	} {
 		got, err := ParseWhen(text)
 		if got.Time = got.Time.UTC(); err != nil || got != want {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("ParseWhen(%q) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 	for text, want := range map[string]string{
