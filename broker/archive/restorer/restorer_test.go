@@ -133,7 +133,7 @@ func mustRestore(t *testing.T, n *brokertest.Node, args operation.TopicRestore) 
 	t.Helper()
 	plan := beginRestore(t, n, args)
 	if failure := awaitFill(t, n, plan); failure != "" {
-		t.Fatal(failure)
+		t.Fatalf("the restore failed to fill its topics: %s", failure)
 	}
 	reveal := operation.Reveal{ID: plan.ID, Name: args.Name, Replace: args.Replace}
 	must(t, n.Apply(operation.FinishRestore, reveal, nil))
