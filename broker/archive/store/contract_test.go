@@ -181,7 +181,7 @@ func checkClock(t *testing.T, s store.Store) {
 	after, err2 := s.Now(t.Context())
 	entries, err3 := s.List(t.Context(), "")
 	if err := errors.Join(err1, err2, err3); err != nil || len(entries) != 1 {
-		t.Fatal(entries, err)
+		t.Fatalf("after one Put, the store lists %v with error %v; want one entry", entries, err)
 	}
 	if at := entries[0].Modified.Unix(); at < before.Unix()-1 || at > after.Unix()+1 {
 		t.Errorf("modified at %v, which is not between %v and %v", entries[0].Modified, before, after)
@@ -246,7 +246,8 @@ func TestReadOnly(t *testing.T) {
 		errs := allRequests(t.Context(), mustOpen(t, url, store.Options{ReadOnly: true}))
 		if !errors.Is(errs[store.Put], store.ErrReadOnly) || !errors.Is(errs[store.Delete], store.ErrReadOnly) ||
 			errs[store.ReadClock] != nil {
-			t.Errorf("%s: %v", url, errs)
+			t.Errorf("the requests to the read-only store %s returned %v; "+
+				"want ErrReadOnly for Put and Delete, and no error for ReadClock", url, errs)
 		}
 	}
 	if files, err := os.ReadDir(dir); len(files) > 0 || err != nil {

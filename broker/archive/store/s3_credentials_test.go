@@ -67,7 +67,7 @@ func TestKeysInVariablesWithNewlines(t *testing.T) {
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret\r\n")
 	t.Setenv("AWS_SESSION_TOKEN", "token\n")
 	if got := foundKeys(); got != "id secret token" {
-		t.Errorf("got %q", got)
+		t.Errorf("the keys from variables that end in newlines are %q, want %q", got, "id secret token")
 	}
 }
 
@@ -86,7 +86,8 @@ func TestAmazonEndpoint(t *testing.T) {
 		s := mustOpen(t, "s3://bucket?region=eu-west-1"+c.endpoint, store.Options{})
 		u, err := store.ObjectURL(t.Context(), s, "bucket", "object")
 		if err != nil || u.Host != c.want {
-			t.Errorf("%+v: %v, %v", c, u, err)
+			t.Errorf("with the endpoint option %q and dual stack %q, ObjectURL = %v, %v; want the host %s",
+				c.endpoint, c.useDualStack, u, err, c.want)
 		}
 	}
 }
