@@ -149,7 +149,7 @@ func TestFullDiskWithoutStore(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		if text := f.awaitProblem(condition.HistoryStalled, true); !strings.Contains(text, "will be full in about") {
-			f.Error(text)
+			f.Errorf("the problem says %q, want an estimate of when the disk will be full", text)
 		}
 		f.leaveFree(n, reserve/2)
 		f.await("a gap", func() bool { return len(n.Image().Archive.Gaps) > 0 })
