@@ -135,7 +135,7 @@ func (c *cluster) commit(command proto.Message) metadata.Result {
 	c.index++
 	r := c.state.Apply(c.index, data)
 	if r.Err != nil {
-		c.t.Errorf("%T: %v", command, r.Err)
+		c.t.Errorf("the state rejected the command %T: %v", command, r.Err)
 	}
 	return r
 }
@@ -502,7 +502,7 @@ func TestMemory(t *testing.T) {
 	var m, later PositionTracker
 	if got := m.Observe(id(1), DurablePosition{10, 5}); got.IsBehind(DurablePosition{10, 5}) ||
 		got != (DurablePosition{10, 5}) {
-		t.Errorf("%+v", got)
+		t.Errorf("the first Observe of a directory = %+v, want the observed position %+v", got, DurablePosition{10, 5})
 	}
 	m.Observe(id(2), DurablePosition{7, 7})
 	if err := later.Decode(m.Encode()); err != nil {

@@ -155,7 +155,7 @@ func TestUnconfirmedDemotionLogsItsCause(t *testing.T) {
 	}}
 	c.commitDemotion(&metadata.Broker{NodeID: 3}, &metadata.Demotion{Resource: metadata.Disk, Evidence: "hangs"})
 	if !strings.Contains(log.String(), "node=3 resource=disk cause=hangs") {
-		t.Error(log.String())
+		t.Errorf("the unconfirmed demotion logged %q, want node=3 resource=disk cause=hangs", log.String())
 	}
 }
 
