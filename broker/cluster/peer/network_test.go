@@ -359,9 +359,9 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("another member: %v", err)
 		}
 		_, addr := startServer(t)
-		if _, _, err = a.network.dial(t.Context(), addr, 0, peerpb.Purpose_MESSAGES); err == nil ||
-			!strings.Contains(err.Error(), "starting") {
-			t.Errorf("a node that is starting: %v", err)
+		_, _, err = a.network.dial(t.Context(), addr, 0, peerpb.Purpose_MESSAGES)
+		if rejected, ok := errors.AsType[*RejectedError](err); !ok || rejected.Reason != reasonStarting {
+			t.Errorf("the dial of a starting node returned %v, want a RejectedError with %q", err, reasonStarting)
 		}
 		if _, _, err = a.network.dial(t.Context(), listenOnce(t, "HTTP/1.1 400\r\n\r\n"), 0,
 			peerpb.Purpose_MESSAGES); err == nil {

@@ -44,11 +44,13 @@ func TestOperatorNeedsCertificate(t *testing.T) {
 		theirs := newTestCA(t, "theirs")
 		files := writeTLSFiles(t, t.TempDir(), "stranger", theirs, theirs, ours)
 		stranger := newTLS(t, files, (&logBuffer{}).logger(), time.Now)
-		for want, client := range map[string]*TLS{"accepts only TLS": nil, "certificate": stranger} {
-			_, err := CallOperator(t.Context(), testHost.Dial, address, client, nil)
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
-			}
+		_, err := CallOperator(t.Context(), testHost.Dial, address, nil, nil)
+		if rejected, ok := errors.AsType[*RejectedError](err); !ok || rejected.Reason != reasonTLSRequired {
+			t.Errorf("CallOperator without TLS returned %v, want a RejectedError with %q", err, reasonTLSRequired)
+		}
+		_, err = CallOperator(t.Context(), testHost.Dial, address, stranger, nil)
+		if err == nil || !strings.Contains(err.Error(), "certificate") {
+			t.Errorf("CallOperator with a certificate of another CA returned %v, want a certificate error", err)
 		}
 	})
 }

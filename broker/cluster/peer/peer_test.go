@@ -7,11 +7,14 @@ import (
 	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/internal/host"
@@ -119,7 +122,7 @@ func TestGarbage(t *testing.T) {
 			_, _ = io.WriteString(c, text)                     // the other side may have closed already
 			_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // cannot fail on an open socket
 			_, err = io.Copy(io.Discard, c)                    // until the server closes
-			if ne := net.Error(nil); errors.As(err, &ne) && ne.Timeout() {
+			if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
 				t.Errorf("%s: the connection stays open", name)
 			}
 			_ = c.Close()
@@ -145,8 +148,8 @@ func TestTooLong(t *testing.T) {
 		defer func() { _ = conn.Close() }()
 		long := &peerpb.IdentifyResponse{Version: strings.Repeat("x", MaxMessage)} // an unknown field to the server
 		err = conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long, &peerpb.IdentifyResponse{})
-		if err == nil || !strings.Contains(err.Error(), "larger than max") {
-			t.Errorf("got %v", err)
+		if status.Code(err) != codes.ResourceExhausted {
+			t.Errorf("a request above MaxMessage returned %v, want the code ResourceExhausted", err)
 		}
 		long.Version = "a newer node sends more"
 		if err := conn.Invoke(t.Context(), peerpb.Peer_Identify_FullMethodName, long,
@@ -233,9 +236,9 @@ func TestAskStrangers(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		closed := listen(t)
 		_ = closed.Close()
-		if _, err := Identify(t.Context(), testHost.Dial, closed.Addr().String(), testTLS); err == nil ||
-			!strings.Contains(err.Error(), "refused") {
-			t.Errorf("closed port: %v", err)
+		_, err := Identify(t.Context(), testHost.Dial, closed.Addr().String(), testTLS)
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("Identify of a closed port returned %v, want ECONNREFUSED", err)
 		}
 		talker := listen(t)
 		go func() {
@@ -289,7 +292,7 @@ func TestParse(t *testing.T) {
 		r := good()
 		change(r)
 		if _, err := parseIdentity(r); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("parseIdentity returned %v, want an error with %q", err, want)
 		}
 	}
 }

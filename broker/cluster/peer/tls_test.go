@@ -348,7 +348,7 @@ func TestLoadTLS(t *testing.T) {
 		}
 		if _, err := LoadTLS(f, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) ||
 			!strings.Contains(err.Error(), filepath.Dir(f.Cert)) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("LoadTLS returned %v, want an error with %q and the directory %s", err, want, filepath.Dir(f.Cert))
 		}
 	}
 }
@@ -395,7 +395,8 @@ func TestTLSDemands(t *testing.T) {
 			change(config)
 			_, err = io.ReadFull(tls.Client(c, config), make([]byte, 1))
 			if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
-				t.Errorf("%q: %v", want, err)
+				t.Errorf("the read from the TLS server returned %v, want an error with %q (none if that is empty)",
+					err, want)
 			}
 			_ = c.Close()
 		}
