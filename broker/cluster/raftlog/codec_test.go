@@ -113,7 +113,7 @@ func TestSnapshotNames(t *testing.T) {
 		{"99999999999999999999999-1.snap", 0, 0, false},
 	} {
 		if index, term, ok := parseSnapName(x.name); ok != x.ok || (ok && (index != x.index || term != x.term)) {
-			t.Errorf("%s: %d, %d, %v", x.name, index, term, ok)
+			t.Errorf("parseSnapName(%q) = %d, %d, %v; want %d, %d, %v", x.name, index, term, ok, x.index, x.term, x.ok)
 		}
 	}
 }

@@ -164,7 +164,7 @@ func (w *twin) pick(n int) int { return rapid.IntRange(0, n-1).Draw(w.T, "pick")
 func (w *twin) must(err error) {
 	w.Helper()
 	if err != nil {
-		w.Fatalf("%v", err)
+		w.Fatal(err)
 	}
 }
 

@@ -337,13 +337,13 @@ func openDamaged(t *testing.T, disk *vfstest.Mem, m *model, where string) string
 	switch {
 	case errors.As(err, &damage):
 		if damage.File == "" || damage.Reason == "" || damage.Lost == "" {
-			t.Fatalf("%s: %+v", where, damage)
+			t.Fatalf("%s: Open returned %#v, want File, Reason and Lost to be set", where, damage)
 		}
 		return "rejected as damaged"
 	case errors.Is(err, ErrVersion) || (err != nil && strings.Contains(err.Error(), "unknown format version")):
 		return "rejected as unknown version"
 	case err != nil:
-		t.Fatalf("%s: %v", where, err)
+		t.Fatalf("%s: Open returned %v, want success, a DamageError or an unknown format version", where, err)
 	}
 	defer mustClose(t, s)
 	switch {

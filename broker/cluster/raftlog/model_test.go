@@ -240,7 +240,7 @@ func (m *model) differs(s *Storage, exact bool) string {
 func (m *model) check(t tester, s *Storage, exact bool) {
 	t.Helper()
 	if d := m.differs(s, exact); d != "" {
-		t.Fatalf("%s", d)
+		t.Fatalf("the storage differs from the model: %s", d)
 	}
 }
 
@@ -249,7 +249,7 @@ func mustBootstrap(t tester, fs vfs.FS) *Storage {
 	t.Helper()
 	s, err := Create(testOptions(fs), testBootstrap())
 	if err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("create the Raft log: %v", err)
 	}
 	return s
 }
@@ -258,7 +258,7 @@ func mustOpen(t tester, fs vfs.FS) (*Storage, *Report) {
 	t.Helper()
 	s, report, err := Open(testOptions(fs))
 	if err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("open the Raft log: %v", err)
 	}
 	return s, report
 }
