@@ -24,7 +24,7 @@ func TestReadableSession(t *testing.T) {
 		}
 		change(r)
 		if _, ok := r.ReadableSession(4); ok != (name == "") {
-			t.Errorf("%q: %v", name, ok)
+			t.Errorf("after the change %q, ReadableSession(4) reports %v, want %v", name, ok, name == "")
 		}
 	}
 }

@@ -60,11 +60,12 @@ func TestMessages(t *testing.T) {
 		t.Fatalf("%v: read\n%x, written\n%x", r.err(), got, raw)
 	}
 	r = reader{Reader: binread.New(raw)}
-	if m, _ := r.next(); !reflect.DeepEqual(m.hello, Hello{
+	want := Hello{
 		LeaderEpoch: 4, Session: Session{100, 2}, Epochs: []logstate.EpochEntry{{Epoch: 1}, {Epoch: 4, Start: 70}},
 		End: 90,
-	}) {
-		t.Fatalf("%+v", m.hello)
+	}
+	if m, _ := r.next(); !reflect.DeepEqual(m.hello, want) {
+		t.Fatalf("the first message decodes to %+v, want the Hello %+v", m.hello, want)
 	}
 }
 
