@@ -136,7 +136,9 @@ func TestOnlyGroupsWithoutOffsetsExpireEarly(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if s := n.budget.Status(); s.ExpiredEarly == 0 || s.Bytes > 60_000 || n.fetch("kept", "t", 0) != 7 {
-			t.Errorf("%+v", s)
+			t.Errorf("after 300 groups were left, %d expired early, %d bytes are used, and the group with an offset "+
+				"has %d; want some expired, at most 60000 bytes and offset 7",
+				s.ExpiredEarly, s.Bytes, n.fetch("kept", "t", 0))
 		}
 	})
 }

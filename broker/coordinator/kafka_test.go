@@ -68,7 +68,7 @@ func dial(t *testing.T, address string) target {
 		}
 		var size [4]byte
 		if _, err := io.ReadFull(c, size[:]); err != nil {
-			t.Errorf("%T: %v", r, err)
+			t.Errorf("read the size of the response to %T: %v", r, err)
 			return nil
 		}
 		b := make([]byte, binary.BigEndian.Uint32(size[:]))

@@ -115,7 +115,8 @@ func TestFetchVersions(t *testing.T) {
 		r := call(n.OffsetFetch, req)
 		if p := r.Topics[0].Partitions; r.ErrorCode != 0 || p[0].Offset != 5 || *p[0].Metadata != "m" ||
 			p[1].Offset != -1 || p[1].ErrorCode != 0 {
-			t.Errorf("v%d: %+v", version, r)
+			t.Errorf("OffsetFetch v%d = %+v; want no error, offset 5 with metadata \"m\" for t-0, and offset -1 for "+
+				"t-1", version, r)
 		}
 		if version < 2 {
 			continue
@@ -136,7 +137,8 @@ func TestFetchVersions(t *testing.T) {
 	if len(r.Groups) != 3 || r.Groups[0].Group != "g" || len(r.Groups[0].Topics) != 2 ||
 		r.Groups[1].Topics[0].Partitions[0].Offset != 7 ||
 		r.Groups[2].Topics[0].Partitions[0].Offset != -1 || r.Groups[2].ErrorCode != 0 {
-		t.Errorf("v8: %+v", r)
+		t.Errorf("OffsetFetch v8 = %+v; want no error, two topics for g, offset 7 for h, and offset -1 for the "+
+			"unknown group", r)
 	}
 	n.Unload(PartitionFor("g", n.store.count))
 	old := &kmsg.OffsetFetchRequest{
