@@ -23,7 +23,7 @@ func TestConsumerGolden(t *testing.T) {
 		raw := g["consumer-"+name+"-value"]
 		v, err := ParseValue(kind, raw)
 		if err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("parse the golden value consumer-%s: %v", name, err)
 		}
 		values[name] = v
 		same(t, name, AppendValue(nil, v), raw)
@@ -33,9 +33,8 @@ func TestConsumerGolden(t *testing.T) {
 				t.Errorf("%s cut at %d: %v", name, n, err)
 			}
 		}
-		if _, err := ParseValue(kind, append(bytes.Clone(raw), 0)); err == nil ||
-			!strings.Contains(err.Error(), "trailing-bytes") {
-			t.Errorf("%s with a byte more: %v", name, err)
+		if _, err := ParseValue(kind, append(bytes.Clone(raw), 0)); !hasReason(err, "trailing-bytes") {
+			t.Errorf("parsing %s with a byte more returned %v, want a RecordError for trailing-bytes", name, err)
 		}
 		key := g["consumer-"+name+"-key"]
 		if key == nil {

@@ -27,7 +27,7 @@ func golden(t testing.TB) map[string][]byte {
 	all := map[string][]byte{}
 	for _, m := range regexp.MustCompile("(?s)```hex ([a-z-]+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if all[m[1]], err = hex.DecodeString(strings.Join(strings.Fields(m[2]), "")); err != nil {
-			t.Fatalf("%s: %v", m[1], err)
+			t.Fatalf("decode the hex block %s of the format page: %v", m[1], err)
 		}
 	}
 	return all
@@ -58,7 +58,7 @@ func TestGoldenRecords(t *testing.T) {
 	for _, name := range []string{"metadata-value", "metadata-value-empty"} {
 		m, err := ParseMetadata(g[name])
 		if err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("parse the golden record %s: %v", name, err)
 		}
 		again, err := AppendMetadata(nil, m)
 		if err != nil {
@@ -163,16 +163,15 @@ func TestBadRecords(t *testing.T) {
 				t.Errorf("%s cut at %d: %v", name, n, err)
 			}
 		}
-		if err := parse(append(bytes.Clone(g[name]), 0)); err == nil ||
-			!strings.Contains(err.Error(), "trailing-bytes") {
-			t.Errorf("%s with a byte more: %v", name, err)
+		if err := parse(append(bytes.Clone(g[name]), 0)); !hasReason(err, "trailing-bytes") {
+			t.Errorf("parsing %s with a byte more returned %v, want a RecordError for trailing-bytes", name, err)
 		}
 	}
 	if _, err := ParseKey([]byte{0, 9, 0, 0}); !errors.Is(err, ErrUnknownKey) {
 		t.Errorf("key of kind 9: %v", err)
 	}
-	if _, err := ParseOffset([]byte{0, 5}); err == nil || !strings.Contains(err.Error(), "unknown-version") {
-		t.Errorf("value of version 5: %v", err)
+	if _, err := ParseOffset([]byte{0, 5}); !hasReason(err, "unknown-version") {
+		t.Errorf("ParseOffset of version 5 returned %v, want a RecordError for unknown-version", err)
 	}
 	if _, err := AppendKey(nil, Key{Kind: MetadataKey, Group: strings.Repeat("x", 40000)}); !errors.Is(err,
 		ErrTooLong) {
@@ -217,3 +216,9 @@ func binaryKind(b []byte) int { return int(b[0])<<8 | int(b[1]) }
 
 // nullString reports whether a key may hold a null string, which is re-encoded as an empty one.
 func nullString(b []byte) bool { return bytes.Contains(b, []byte{0xff, 0xff}) }
+
+// hasReason reports whether err is a RecordError with the given reason.
+func hasReason(err error, reason string) bool {
+	recordErr, ok := errors.AsType[*RecordError](err)
+	return ok && recordErr.Reason == reason
+}
