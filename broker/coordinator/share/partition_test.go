@@ -75,7 +75,7 @@ func (m *model) acknowledge(member string, types ...int8) {
 		}
 	}
 	if err := m.p.Acknowledge(m.now, member, acks, m.settings); err != nil {
-		m.Fatal(err.Message)
+		m.Fatalf("the partition rejected the acknowledgements %v of member %s: %s", acks, member, err.Message)
 	}
 }
 
