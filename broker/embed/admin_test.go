@@ -124,7 +124,8 @@ func TestAdminEndpoint(t *testing.T) {
 	}
 	if code, body := get("/admin/v1/overview", "first"); code != http.StatusOK ||
 		!strings.Contains(body, "The certificate of listener ADMIN (CN=node) expires in 10 days") {
-		t.Errorf("%d %s", code, body)
+		t.Errorf("GET /admin/v1/overview = %d %s; want 200 and a warning that the ADMIN certificate expires in 10 days",
+			code, body)
 	}
 	if !strings.Contains(log.String(), "listener ADMIN (CN=node) expires in 10 days") {
 		t.Errorf("the log does not warn that the certificate expires: %s", log)
@@ -157,7 +158,8 @@ func TestOpenAdminEndpoint(t *testing.T) {
 	} {
 		if s, _, err := adminServer(t, strings.Fields(settings)...); err == nil ||
 			!strings.Contains(err.Error(), want) || s.admin != nil {
-			t.Errorf("%s: %v", settings, err)
+			t.Errorf("with %s, the start returned %v (has an endpoint: %v); "+
+				"want no endpoint and an error that names %s", settings, err, s.admin != nil, want)
 		}
 	}
 }
@@ -189,11 +191,12 @@ func TestCertificatesOfListeners(t *testing.T) {
 	s.watchCertificates()()
 	if got := fmt.Sprint(s.process.Certificates()); !strings.HasPrefix(got, "[{IN CN=kafka ") ||
 		!strings.HasSuffix(got, " {PEER CN=x 5 false}]") {
-		t.Error(got)
+		t.Errorf("the tracked certificates are %s, want that of IN (CN=kafka) first and that of PEER (CN=x) last", got)
 	}
 	if !strings.Contains(log.String(), "listener PEER (CN=x) expired") ||
 		!strings.Contains(log.String(), "listener IN (CN=kafka) expires in ") {
-		t.Error(log)
+		t.Errorf("the log does not say both that the PEER certificate has expired and when that of IN expires:\n%s",
+			log)
 	}
 }
 

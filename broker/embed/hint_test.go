@@ -61,7 +61,7 @@ func TestHintNamesTheDisk(t *testing.T) {
 		err := withHint(&fs.PathError{Op: "write", Path: filepath.Join(dir, "data", file), Err: syscall.ENOSPC},
 			filepath.Join(dir, "data"))
 		if !strings.Contains(err.Error(), "on the disk of "+want+",") {
-			t.Errorf("%s: %v", file, err)
+			t.Errorf("the hint for a failed write of %s is %q, want it to name the disk of %s", file, err, want)
 		}
 	}
 }
