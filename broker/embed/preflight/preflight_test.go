@@ -57,10 +57,10 @@ func TestCertificates(t *testing.T) {
 	if r := check(settings); len(r.Obstacles) > 0 || len(r.Warnings) != 2 ||
 		!strings.Contains(r.Warnings[0], "listener PEER (CN=peer) expires in 3 days") ||
 		!strings.Contains(r.Warnings[1], "listener OUT (CN=soon) expires in 9 days") {
-		t.Error(r)
+		t.Errorf("CheckFiles = %+v; want no obstacle, and warnings that PEER expires in 3 days and OUT in 9 days", r)
 	}
 	r := check(settings + "listener.name.admin.ssl.keystore.location=/no/such/file\n")
 	if len(r.Obstacles) != 1 || !strings.HasPrefix(r.Obstacles[0].Err.Error(), "admin listener: ") {
-		t.Error(r)
+		t.Errorf("with a missing keystore, CheckFiles = %+v; want one obstacle that names the admin listener", r)
 	}
 }
