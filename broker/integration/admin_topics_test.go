@@ -37,7 +37,7 @@ func testManyTopicsInOneRequest(t *testing.T) {
 			}
 			ids = append(ids, [16]byte{1})
 		case r.Err != nil || r.Topic.Name != specs[i].Name:
-			t.Fatalf("%s: %+v", specs[i].Name, r)
+			t.Fatalf("CreateTopics returned %+v at position %d, want topic %s without an error", r, i, specs[i].Name)
 		default:
 			ids = append(ids, r.Topic.ID)
 			replicas[r.Topic.Partitions[0].Replicas[0]]++

@@ -308,7 +308,7 @@ func TestArchiveWithADamagedManifest(t *testing.T) {
 			}
 			listed, err := archive.ListManifests(t.Context(), s, number, number)
 			if err != nil || len(listed) != 1 {
-				t.Fatal(listed, err)
+				t.Fatalf("ListManifests for number %d = %v, %v; want one manifest", number, listed, err)
 			}
 			damaged := []byte("not a manifest")
 			if c.isRemoved {

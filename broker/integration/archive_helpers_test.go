@@ -122,7 +122,7 @@ func clean(t *testing.T, b *brokertest.Node) {
 			}
 		}
 		if failures := b.Cleaner().CompactionRound(time.Now().UnixMilli(), nil); len(failures) > 0 {
-			t.Fatal(failures)
+			t.Fatalf("the compaction round failed: %v", failures)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func readPoints(t *testing.T, s store.Store, id ident.TopicPartition) (points []
 	t.Helper()
 	a, err := archive.Open(t.Context(), s)
 	if err != nil || len(a.Damage) > 0 {
-		t.Fatal(err, a)
+		t.Fatalf("archive.Open = %+v, %v; want an archive without damage", a, err)
 	}
 	var previous *archivepb.Position
 	err = a.Points(t.Context(), func(p archive.Point, all map[ident.TopicPartition]*archivepb.Position) {

@@ -105,9 +105,8 @@ func testReadiness(t *testing.T) {
 		t.Errorf("failed: %+v", h)
 	}
 	b.Stop()
-	if _, err := openBroker(t, mem, "node.id=2"); err == nil ||
-		!strings.Contains(err.Error(), "belongs to another node") {
-		t.Errorf("another node's directory: %v", err)
+	if _, err := openBroker(t, mem, "node.id=2"); !errors.Is(err, datadir.ErrOtherNode) {
+		t.Errorf("opening another node's directory returned %v, want ErrOtherNode", err)
 	}
 	b = startBroker(t, mem, mem)
 	b.Drain()
@@ -218,7 +217,8 @@ func testStoppedPartition(t *testing.T) {
 	for _, p := range b.Partitions() {
 		if stopped := p.Topic == "bad"; stopped != (p.OfflineReason != "") ||
 			(stopped && p.Command != "chronik recover") {
-			t.Errorf("%+v", p)
+			t.Errorf("the node lists the partition %+v; want only topic bad offline, with the command chronik recover",
+				p)
 		}
 	}
 	if err := b.DeleteTopic(t.Context(), b.Image().Topics["bad"].ID); err != nil {

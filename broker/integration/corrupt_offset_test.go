@@ -3,9 +3,9 @@ package integration
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"testing"
 
 	"chronik.dev/chronik/broker/brokertest"
@@ -14,6 +14,9 @@ import (
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
+
+// errEmptyRead means that a read before the log end returned neither records nor an error.
+var errEmptyRead = errors.New("the read returned nothing")
 
 // Kafka's CRC does not cover the base offset of a batch. A flipped bit in that field must lead to an error, and never
 // to a wrong offset or a gap.
@@ -60,7 +63,7 @@ func testFlippedOffsets(t *testing.T) {
 				continue // the corruption was detected at startup
 			}
 			failOnError(t, n.Register(t.Context()))
-			if got, err := readOffsets(n, "t"); err == nil || strings.HasPrefix(err.Error(), "nothing at") {
+			if got, err := readOffsets(n, "t"); err == nil || errors.Is(err, errEmptyRead) {
 				t.Errorf("batch %d, bit %d: served %v without reporting the corruption: %v", k, bit, got, err)
 			} else if fmt.Sprint(got) != fmt.Sprint([]int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}[:len(got)]) {
 				t.Errorf("batch %d, bit %d: served %v, then %v", k, bit, got, err)
@@ -82,7 +85,7 @@ func readOffsets(b *brokertest.Node, topic string) (offsets []int64, err error) 
 			return offsets, err
 		}
 		if len(data) == 0 {
-			return offsets, fmt.Errorf("nothing at %d, the end is %d", at, l.LogEnd())
+			return offsets, fmt.Errorf("%w at offset %d, but the log ends at %d", errEmptyRead, at, l.LogEnd())
 		}
 		if err := batch.Each(data, func(h batch.Header, _ []byte) error {
 			for o := h.BaseOffset; o <= h.LastOffset(); o++ {

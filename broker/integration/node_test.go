@@ -133,7 +133,8 @@ func testVanishedDirectory(t *testing.T) {
 	}
 	<-b.Failed()
 	if h := b.Health(); h.Live || !strings.Contains(b.Err().Error(), "data/wal") {
-		t.Errorf("%v, %+v", b.Err(), h)
+		t.Errorf("after the data directory vanished, the node has the error %v and the health %+v; "+
+			"want an error that names data/wal, and not live", b.Err(), h)
 	}
 	if err := errors.Join(b.Shutdown(), mem.Rename("elsewhere", "data")); err != nil {
 		t.Fatal(err)

@@ -59,7 +59,7 @@ func testDeleteStopped(t *testing.T) {
 	}
 	failOnError(t, b.Register(t.Context()))
 	if h := b.Health(); !h.Ready || len(h.Unserved) != 1 || !strings.HasPrefix(h.Unserved[0], "t-0 is offline: ") {
-		t.Errorf("%+v", h)
+		t.Errorf("with a damaged log, Health() = %+v; want ready, with only t-0 unserved because it is offline", h)
 	}
 	if got := b.Stats().Offline; got.String() != "t-0" {
 		t.Errorf("offline partitions: %+v", got)
@@ -152,7 +152,7 @@ func testOneTopicCannotOpen(t *testing.T) {
 	}
 	if h := b.Health(); !h.Ready || len(h.Unserved) != 1 ||
 		!strings.HasPrefix(h.Unserved[0], "bad-0 is offline: create partition bad-0: ") {
-		t.Errorf("%+v", h)
+		t.Errorf("Health() = %+v; want ready, with only bad-0 unserved because its creation failed", h)
 	}
 	if _, err := b.Log("bad", 0); !hasCode(err, kerr.KafkaStorageError) {
 		t.Errorf("a produce request gets %v", err)
@@ -189,7 +189,8 @@ func testLeaderlessIsLogged(t *testing.T) {
 		!strings.Contains(got,
 			`level=WARN msg="a partition has no leader and serves nothing" partition=t-1 waits_for=[7]`) ||
 		!strings.Contains(got, "partition=t-1 leader=7") {
-		t.Error(got)
+		t.Errorf("the log is:\n%swant two lines: a warning that t-1 has no leader and waits for node 7, and one that "+
+			"node 7 leads it", got)
 	}
 }
 

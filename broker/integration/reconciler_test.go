@@ -37,7 +37,7 @@ func (o remoteProposer) command(t testing.TB, body proto.Message) []byte {
 func (o remoteProposer) propose(t testing.TB, body proto.Message) {
 	t.Helper()
 	if r, err := o.Meta().Raft().Propose(t.Context(), o.command(t, body)); err != nil || r.Err != nil {
-		t.Fatalf("%T: %v, %v", body, err, r.Err)
+		t.Fatalf("propose %T: the proposal returned %v and the command %v, want no errors", body, err, r.Err)
 	}
 }
 

@@ -97,7 +97,7 @@ func testResync(t *testing.T) {
 		}
 		before := countIncidents()
 		if err := c.damage(disk); err != nil {
-			t.Fatalf("%s: %v", c.name, err)
+			t.Fatalf("%s: damage the disk: %v", c.name, err)
 		}
 		m.Produce("t")
 		records++

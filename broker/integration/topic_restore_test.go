@@ -58,7 +58,7 @@ func mustRestore(t *testing.T, b *brokertest.Node, args operation.TopicRestore) 
 	t.Helper()
 	plan := beginRestore(t, b, args)
 	if failure := awaitFill(t, b, plan); failure != "" {
-		t.Fatal(failure)
+		t.Fatalf("the restore failed to fill its topics: %s", failure)
 	}
 	reveal := operation.Reveal{ID: plan.ID, Name: args.Name, Replace: args.Replace}
 	if _, err := finishRestore(t, b, reveal, true); err != nil {
@@ -166,7 +166,7 @@ func testRestoreLeavesRoom(t *testing.T) {
 
 	leaveFree(t, disk, 1<<30)
 	if failure := awaitFill(t, b, beginRestore(t, b, args)); failure != "" {
-		t.Fatal(failure)
+		t.Fatalf("with 1 GiB free, the restore failed: %s", failure)
 	}
 	if err := b.Storage().Checkpoint(); err != nil {
 		t.Fatal(err)

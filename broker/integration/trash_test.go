@@ -147,7 +147,8 @@ func testTrashExpiry(t *testing.T) {
 	yearAgo := time.Now().AddDate(-1, 0, 0).UnixMilli()
 	command, _ := b.Meta().Encode(yearAgo, b.Trash().DeletionCommand(b.Image().Topics["t"]))
 	if r, err := b.Meta().ProposeWithRetry(t.Context(), command); err != nil || r.Err != nil {
-		t.Fatal(err, r.Err)
+		t.Fatalf("delete the topic with an old timestamp: the proposal returned %v and the command %v, want no errors",
+			err, r.Err)
 	}
 	runFor := func(d time.Duration) {
 		t.Helper()
