@@ -29,7 +29,7 @@ func TestDiagnoseShareGroup(t *testing.T) {
 	} {
 		got := Diagnose(c.now, earlier)
 		if kindOf(got) != c.kind || (got != nil && !strings.Contains(got.Text+"; "+got.Next.String(), c.says)) {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: Diagnose = %+v, want the kind %q with %q", name, got, c.kind, c.says)
 		}
 	}
 }

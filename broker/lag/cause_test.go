@@ -105,7 +105,7 @@ func TestStalledPartitionAdvice(t *testing.T) {
 		&Stall{Topic: "t", Partition: 1, Seconds: 10},
 	}
 	if got := Diagnose(simulate(flows, 110), simulate(flows, 100)); !reflect.DeepEqual(got, &want) {
-		t.Errorf("%+v", got)
+		t.Errorf("Diagnose = %+v, want %+v", got, &want)
 	}
 }
 

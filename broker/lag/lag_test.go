@@ -38,7 +38,8 @@ func TestExpiry(t *testing.T) {
 	} {
 		left, ok := c.retention.Expiry(c.record, now)
 		if ok != (c.seconds != never) || (ok && left != c.seconds*time.Second) {
-			t.Errorf("%s: %v, %v", c.name, left, ok)
+			t.Errorf("%s: Expiry = %v, %v; want %d s (%d means never)",
+				c.name, left, ok, int64(c.seconds), int64(never))
 		}
 	}
 }
@@ -73,7 +74,8 @@ func TestCollect(t *testing.T) {
 		m := got[p]
 		if !m.Exists || (m.Report != nil) != (p.Partition < 2) ||
 			(m.Report != nil && m.Report.HighWatermark != 10+int64(p.Partition)) {
-			t.Errorf("%v: %+v", p, m)
+			t.Errorf("Collect returned %+v with the report %+v for %v; want an existing partition, and a report with "+
+				"high watermark 10 + partition only for partitions 0 and 1", m, m.Report, p)
 		}
 	}
 	if calls.Load() != 4 {
