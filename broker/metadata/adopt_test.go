@@ -42,7 +42,7 @@ func TestAdopt(t *testing.T) {
 	} {
 		if err := s.AdoptTopics(c.index, "here", []*Topic{topic("fine", 9, 0), c.topic}, 1); err == nil ||
 			!strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("AdoptTopics returned %v, want an error with %q", err, name)
 		}
 	}
 	if err := s.AdoptTopics(10, "there", nil, 0); err == nil || !strings.Contains(err.Error(), "cluster here") {

@@ -19,7 +19,7 @@ func TestArchiveState(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := state.Apply(state.Image().Index+1, data); (r.Err == nil) != accepted {
-			t.Fatalf("%v: %v", command, r.Err)
+			t.Fatalf("applying %T %v returned %v; want it to be accepted: %v", command, command, r.Err, accepted)
 		}
 		// Every state survives a snapshot.
 		if data, err = state.Snapshot(); err == nil {

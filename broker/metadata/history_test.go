@@ -17,7 +17,7 @@ func TestHistoryChanges(t *testing.T) {
 		r := state.Apply(state.Image().Index+1, data)
 		data, _ = state.Snapshot()
 		if err := state.Restore(data); err != nil || r.Err != nil {
-			t.Fatalf("%v: %v, %v", command, r.Err, err)
+			t.Fatalf("applying %v returned %v, and restoring the next snapshot %v; want no errors", command, r.Err, err)
 		}
 		return r
 	}

@@ -50,7 +50,7 @@ func (c *cluster) mustApply(body proto.Message) Result {
 	c.t.Helper()
 	r := c.apply(c.encode(body))
 	if r.Err != nil {
-		c.t.Fatalf("%T: %v", body, r.Err)
+		c.t.Fatalf("the state rejected the command %T: %v", body, r.Err)
 	}
 	return r
 }
@@ -316,10 +316,10 @@ func TestJSON(t *testing.T) {
 	data := c.encode(&metapb.CreateTopic{Name: "t", Id: bid(1), Partitions: assignment(1, 1)})
 	line, err := CommandJSON(data)
 	if err != nil || !bytes.Contains(line, []byte(`"create_topic":{"name":"t"`)) {
-		t.Fatalf("%s, %v", line, err)
+		t.Fatalf("CommandJSON = %s, %v; want a create_topic with the name t", line, err)
 	}
 	if line, err := CommandJSON(nil); err != nil || string(line) != "{}" {
-		t.Fatalf("%s, %v", line, err)
+		t.Fatalf("CommandJSON(nil) = %s, %v; want {}", line, err)
 	}
 	c.apply(data)
 	snap, err := c.s.Snapshot()
@@ -328,6 +328,6 @@ func TestJSON(t *testing.T) {
 	}
 	line, err = SnapshotJSON(snap)
 	if err != nil || !bytes.Contains(line, []byte(`"partitions":[{"index":"3"`)) || bytes.ContainsAny(line, "\n") {
-		t.Fatalf("%s, %v", line, err)
+		t.Fatalf("SnapshotJSON = %s, %v; want one line, with partitions that start with index 3", line, err)
 	}
 }

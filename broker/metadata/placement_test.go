@@ -142,6 +142,6 @@ func TestDemotedBrokerLeadsNoNewPartition(t *testing.T) {
 	im.BrokerConfigs = map[int32]map[string]string{3: {record.Key: record.Value}}
 	placed, err := NewPlacer(im).Place(6, 3)
 	if err != nil || slices.ContainsFunc(placed, func(replicas []int32) bool { return replicas[0] == 3 }) {
-		t.Errorf("got %v, %v", placed, err)
+		t.Errorf("Place(6, 3) = %v, %v; want no partition that the demoted broker 3 leads", placed, err)
 	}
 }

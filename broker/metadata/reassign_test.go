@@ -43,7 +43,10 @@ func (m *reassignRun) register(node int32, incarnation byte) {
 
 // check verifies the invariants of one step.
 func (m *reassignRun) check(body proto.Message, old, p *Partition) {
-	fail := func(what string) { m.t.Helper(); m.t.Fatalf("%T %v: %s:\n%+v\n%+v", body, body, what, *old, *p) }
+	fail := func(what string) {
+		m.t.Helper()
+		m.t.Fatalf("after %T %v: %s\nbefore: %+v\nafter:  %+v", body, body, what, *old, *p)
+	}
 	members := func(replicas []int32) []int32 { s := slices.Clone(replicas); slices.Sort(s); return s }
 	if len(p.ISR) < min(2, p.Established()) {
 		fail("the ISR is too small")
@@ -143,7 +146,7 @@ func TestReassignment(t *testing.T) {
 				if r := m.apply(&metapb.AssignReplicas{
 					Partitions: []*metapb.Reassignment{{TopicId: bid(1), Target: target}}, MinIsr: 2,
 				}); r.Err != nil || len(r.Rejected) > 0 {
-					t.Fatalf("%+v", r)
+					t.Fatalf("the reassignment to %v returned %+v, want no error and no rejected partition", target, r)
 				}
 			case 2:
 				p := m.partition()
@@ -199,7 +202,8 @@ func TestUncleanElection(t *testing.T) {
 	c.checkPartition("an unclean election", "42 in epoch 2 with [42]")
 	c.mustApply(&metapb.RegisterBroker{NodeId: 7, Incarnation: bid(7), Format: 2, Directory: bid(7)})
 	if p := c.s.Image().Topics["t"].Partitions[0]; p.UncleanEpoch != 2 || !c.proposeISR(nil, 7, 42) {
-		t.Errorf("%+v", p)
+		t.Errorf("after the unclean election, the partition is %+v; want unclean epoch 2, and the ISR [7 42] to be "+
+			"accepted", p)
 	}
 	if elect(7, false) != "[]" || c.s.Image().Topics["t"].Partitions[0].UncleanEpoch != 2 {
 		t.Error("the preferred leader does not lead again, or the loss is forgotten")
