@@ -175,7 +175,7 @@ func TestChangeAndMatch(t *testing.T) {
 	var none *List
 	l := none.Change([]Binding{x, y, x}, nil)
 	if len(l.All()) != 2 {
-		t.Fatalf("%v", l.All())
+		t.Fatalf("after adding two bindings, one of them twice, the list has %v, want two bindings", l.All())
 	}
 	test := "test"
 	if got := l.Match(Filter{

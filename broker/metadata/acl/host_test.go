@@ -54,7 +54,7 @@ func TestAddressRanges(t *testing.T) {
 func TestUnmatchableHostStillGuardsItsResource(t *testing.T) {
 	b := binding(Allow, Read, Literal, "t", Everyone, "db1.example.org")
 	if reason := b.InvalidReason(); reason != "" {
-		t.Error(reason)
+		t.Errorf("a binding with a host name is invalid (%s), want it to be valid", reason)
 	}
 	r := Rules{List: NewList([]Binding{b}), AllowIfNoACL: true}
 	if r.Allows(Requester{"User:a", "10.0.0.1"}, Read, Topic, "t") {
