@@ -29,7 +29,7 @@ func TestOffsetReturns(t *testing.T) {
 				action.remark != "",
 		} {
 			if !holds {
-				t.Errorf("%+v: %s", f, rule)
+				t.Errorf("the action %+v for %+v breaks the rule %q", action, f, rule)
 			}
 		}
 	}
@@ -89,7 +89,7 @@ func TestFindOwner(t *testing.T) {
 	} {
 		topic := &metadata.Topic{Mirror: &metadata.TopicMirror{OwnsOffsets: c.ownsOffsets}}
 		if f := findOwner(c.claims, topic, id, c.isHeld); f.isOwned != c.isOwned || f.base != c.base {
-			t.Errorf("%s: %+v", name, f)
+			t.Errorf("%s: findOwner = %+v, want isOwned %v and base %d", name, f, c.isOwned, c.base)
 		}
 	}
 }
