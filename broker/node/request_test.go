@@ -42,7 +42,8 @@ func TestPreconditionOfRequest(t *testing.T) {
 		check := func(what string, applied, wantSince uint64, wantSubjects ...uint64) {
 			p, err := r.precondition(subjects, applied)
 			if err != nil || p.Since != wantSince || !slices.Equal(p.DependsOn, wantSubjects) {
-				t.Errorf("%s: got %v, %v", what, p, err)
+				t.Errorf("%s: precondition = %+v, %v; want Since %d and DependsOn %v",
+					what, p, err, wantSince, wantSubjects)
 			}
 		}
 		check("a young request", 2, 2, 7, 8)
