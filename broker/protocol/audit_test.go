@@ -120,7 +120,7 @@ func readAuditLog(t *testing.T, path, secret string) []string {
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		var e struct{ Event, Principal, Request, Resource, Operation, Result, Detail string }
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			t.Fatalf("%s: %v", lines.Text(), err)
+			t.Fatalf("decode the audit log line %s: %v", lines.Text(), err)
 		}
 		if strings.Contains(lines.Text(), secret) || strings.Contains(lines.Text(), "bmV2ZXI") {
 			t.Errorf("a secret is in the audit log: %s", lines.Text())

@@ -213,7 +213,7 @@ func TestClientAdmin(t *testing.T) {
 		}
 		ends, err := adm.ListEndOffsets(ctx, "t")
 		if err != nil || ends.Error() != nil {
-			t.Fatal(err, ends.Error())
+			t.Fatalf("ListEndOffsets returned %v, and %v for a partition; want no errors", err, ends.Error())
 		}
 		var del kadm.Offsets
 		ends.Each(func(o kadm.ListedOffset) {
@@ -235,19 +235,20 @@ func TestClientAdmin(t *testing.T) {
 			t.Errorf("partitions: %v, %v", err, r.Error())
 		}
 		if m, err := adm.BrokerMetadata(ctx); err != nil || len(m.Brokers) != 1 || m.Controller != 1 {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("BrokerMetadata = %+v, %v; want one broker, and controller 1", m, err)
 		}
 		dirs, err := adm.DescribeAllLogDirs(ctx, nil)
 		if err != nil || len(dirs) != 1 {
-			t.Errorf("%+v, %v", dirs, err)
+			t.Errorf("DescribeAllLogDirs = %+v, %v; want the directories of one broker", dirs, err)
 		}
 		configs, err := adm.DescribeBrokerConfigs(ctx, 1)
 		if err != nil || len(configs) != 1 || configs[0].Err != nil || len(configs[0].Configs) < 50 {
-			t.Errorf("%d, %v", len(configs), err)
+			t.Errorf("DescribeBrokerConfigs = %+v, %v; want one resource with at least 50 settings and no error",
+				configs, err)
 		}
 		if r, err := adm.DeleteTopics(ctx, "t", "absent"); err != nil || r["t"].Err != nil ||
 			r["absent"].Err != kerr.UnknownTopicOrPartition {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("DeleteTopics = %+v, %v; want success for t, and UNKNOWN_TOPIC_OR_PARTITION for absent", r, err)
 		}
 	})
 }

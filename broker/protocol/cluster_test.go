@@ -262,7 +262,8 @@ func (c *cluster) newLeader(t *testing.T) {
 	c.lead(t, "t", 0, []int32{42, 7, 11})
 	if r := receive[*kmsg.FetchResponse](p, req, p.corr).
 		Topics[0].Partitions[0]; r.ErrorCode != kerr.NotLeaderForPartition.Code || r.CurrentLeader.LeaderID != 42 {
-		t.Errorf("%+v", r)
+		t.Errorf("after the leader changed, the waiting fetch returned %+v, want NOT_LEADER_OR_FOLLOWER with leader 42",
+			r)
 	}
 }
 

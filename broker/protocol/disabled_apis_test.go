@@ -78,7 +78,7 @@ func TestListConfigResources(t *testing.T) {
 			},
 		}}
 		if r := roundTrip[*kmsg.IncrementalAlterConfigsResponse](p, alter).Resources[0]; r.ErrorCode != 0 {
-			t.Fatal(kerrName(r.ErrorCode))
+			t.Fatalf("altering a setting of group g returned %s, want no error", kerrName(r.ErrorCode))
 		}
 		for _, test := range []struct {
 			version int16

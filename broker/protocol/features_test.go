@@ -60,7 +60,8 @@ func TestUpdateFeatures(t *testing.T) {
 			}
 			resp := roundTrip[*kmsg.UpdateFeaturesResponse](p, req)
 			if resp.ErrorCode != c.code || (c.code == 0 && c.version < 2) != (len(resp.Results) == 1) {
-				t.Errorf("%+v: %+v", c, resp)
+				t.Errorf("UpdateFeatures for %+v = %+v; want error code %d, and one result only for a success before "+
+					"version 2", c, resp, c.code)
 			}
 			if got := finalized(p, "group.version"); got != c.after {
 				t.Errorf("%+v: group.version is at level %d", c, got)

@@ -140,7 +140,7 @@ func (c *cluster) uncommittedOnFollower(t *testing.T, leader, follower int32) {
 		return p.ErrorCode == 0 && p.PreferredReadReplica < 0
 	})
 	if len(p.RecordBatches) > 0 || p.HighWatermark != 0 {
-		t.Errorf("%+v", p)
+		t.Errorf("before the record is committed, the follower returned %+v, want no records and high watermark 0", p)
 	}
 }
 

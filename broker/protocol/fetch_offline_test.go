@@ -46,7 +46,8 @@ func TestLastingErrors(t *testing.T) {
 				q.produce("live", 0, "a")
 				got := receive[*kmsg.FetchResponse](p, req, p.corr)
 				if r := got.Topics[0].Partitions[0]; r.ErrorCode != want.Code {
-					t.Errorf("%s: %v", name, kerr.ErrorForCode(r.ErrorCode))
+					t.Errorf("the fetch of topic %s (session: %v) returned %v, want %v",
+						name, session, kerr.ErrorForCode(r.ErrorCode), want)
 				}
 				if r := got.Topics[1].Partitions[0]; strings.Join(decodeValues(t, r.RecordBatches, offset),
 					" ") != "a" {
@@ -59,7 +60,7 @@ func TestLastingErrors(t *testing.T) {
 		alone.MaxWaitMillis = 20
 		if r := roundTrip[*kmsg.FetchResponse](p,
 			alone).Topics[0].Partitions[0]; r.ErrorCode != kerr.KafkaStorageError.Code {
-			t.Errorf("%+v", r)
+			t.Errorf("the fetch of only the offline partition returned %+v, want KAFKA_STORAGE_ERROR", r)
 		}
 	})
 }
@@ -80,7 +81,7 @@ func TestStopEndsWait(t *testing.T) {
 		n.stopPartition("b")
 		if r := receive[*kmsg.FetchResponse](p, req,
 			2).Topics[0].Partitions[0]; r.ErrorCode != kerr.KafkaStorageError.Code {
-			t.Errorf("%+v", r)
+			t.Errorf("after the partition went offline, the waiting fetch returned %+v, want KAFKA_STORAGE_ERROR", r)
 		}
 	})
 }

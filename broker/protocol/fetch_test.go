@@ -148,7 +148,7 @@ func TestFetchMinBytes(t *testing.T) {
 		got := append(decodeValues(t, resp.Topics[0].Partitions[0].RecordBatches, 0),
 			decodeValues(t, resp.Topics[0].Partitions[1].RecordBatches, 0)...)
 		if strings.Join(got, " ") != "bbbb aaaa cccc" {
-			t.Errorf("%q", got)
+			t.Errorf("the fetch that waited for MinBytes returned %q, want bbbb, aaaa and cccc", got)
 		}
 		req.MaxWaitMillis, req.MinBytes = 30, 1<<20
 		begin := time.Now()
@@ -207,7 +207,8 @@ func TestFetchErrors(t *testing.T) {
 			c.change(req)
 			r := roundTrip[*kmsg.FetchResponse](p, req).Topics[0].Partitions[0]
 			if r.ErrorCode != c.want.Code || len(r.RecordBatches) != 0 || r.HighWatermark != -1 {
-				t.Errorf("%s: %v, %+v", c.name, kerr.ErrorForCode(r.ErrorCode), r)
+				t.Errorf("%s: the fetch returned %v in %+v; want %v, no records and high watermark -1",
+					c.name, kerr.ErrorForCode(r.ErrorCode), r, c.want)
 			}
 		}
 	})
@@ -261,7 +262,8 @@ func TestDeleteEndsWait(t *testing.T) {
 		}
 		r := receive[*kmsg.FetchResponse](p, req, 1).Topics[0].Partitions[0]
 		if r.ErrorCode != kerr.UnknownTopicOrPartition.Code && r.ErrorCode != kerr.UnknownTopicID.Code {
-			t.Errorf("%+v", r)
+			t.Errorf("after the topic was deleted, the waiting fetch returned %+v, want UNKNOWN_TOPIC_OR_PARTITION or "+
+				"UNKNOWN_TOPIC_ID", r)
 		}
 	})
 }

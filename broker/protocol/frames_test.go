@@ -320,7 +320,8 @@ func TestMaxConnections(t *testing.T) {
 			func() bool { return n.s.Stats().Connections == 1 })
 		roundTrip[*kmsg.MetadataResponse](n.dial(), withVersion(kmsg.NewPtrMetadataRequest(), 12))
 		if s := n.s.Stats(); s.RejectedConnections != 1 || s.ConnectionsTotal != 3 {
-			t.Errorf("%+v", s)
+			t.Errorf("the server counts %d rejected and %d accepted connections, want 1 and 3",
+				s.RejectedConnections, s.ConnectionsTotal)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func TestHiddenOffsets(t *testing.T) {
 		}
 		for _, topic := range roundTrip[*kmsg.OffsetCommitResponse](x.connectAs("admin"), commit).Topics {
 			if code := topic.Partitions[0].ErrorCode; code != 0 {
-				t.Fatalf("%s: %s", topic.Topic, kerrName(code))
+				t.Fatalf("the admin's commit for topic %s returned %s, want no error", topic.Topic, kerrName(code))
 			}
 		}
 		fetch := withVersion(kmsg.NewPtrOffsetFetchRequest(), 8)
@@ -52,7 +52,7 @@ func TestHiddenOffsets(t *testing.T) {
 		for _, g := range roundTrip[*kmsg.OffsetFetchResponse](x.connectAs("reader"), fetch).Groups {
 			if g.ErrorCode == 0 && (len(g.Topics) != 1 || g.Topics[0].Topic != "t" ||
 				g.Topics[0].Partitions[0].Offset != 7) {
-				t.Errorf("%+v", g.Topics)
+				t.Errorf("the reader fetched the offsets %+v, want only topic t with offset 7", g.Topics)
 			}
 		}
 	})
@@ -71,7 +71,7 @@ func TestHiddenTopics(t *testing.T) {
 		for assigned := ""; assigned == ""; time.Sleep(10 * time.Millisecond) {
 			r := roundTrip[*kmsg.ConsumerGroupHeartbeatResponse](p, beat)
 			if r.ErrorCode != 0 {
-				t.Fatal(kerrName(r.ErrorCode))
+				t.Fatalf("the reader's heartbeat returned %s, want no error", kerrName(r.ErrorCode))
 			}
 			if r.Assignment != nil && len(r.Assignment.Topics) > 0 {
 				for _, topic := range r.Assignment.Topics {
@@ -104,7 +104,8 @@ func TestHiddenConfiguration(t *testing.T) {
 		for name, want := range map[string]int16{"open": 0, "closed": kerr.TopicAuthorizationFailed.Code} {
 			r := roundTrip[*kmsg.CreateTopicsResponse](p, createOne(name, 1, 1)).Topics[0]
 			if r.ErrorCode != 0 || r.ConfigErrorCode != want || (len(r.Configs) > 0) != (want == 0) {
-				t.Errorf("%s: %+v", name, r)
+				t.Errorf("creating topic %s returned %+v; want no error, config error code %d, and settings only if "+
+					"that is 0", name, r, want)
 			}
 		}
 	})

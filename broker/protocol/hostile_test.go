@@ -254,7 +254,8 @@ func TestDescriptors(t *testing.T) {
 	n := startNode(t, Options{Descriptors: 4})
 	n.dial().expectClosed()
 	if s := n.s.Stats(); s.RejectedConnections != 1 || s.Connections != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("with 4 descriptors, the server counts %d rejected and %d open connections, want 1 and 0",
+			s.RejectedConnections, s.Connections)
 	}
 }
 

@@ -84,11 +84,12 @@ func TestMetadataTopics(t *testing.T) {
 				if part.Leader != 1 || !slices.Equal(part.Replicas, []int32{1}) ||
 					!slices.Equal(part.ISR, []int32{1}) ||
 					part.OfflineReplicas != nil || part.ErrorCode != 0 {
-					t.Errorf("%s: %+v", *topic.Topic, part)
+					t.Errorf("topic %s has the partition %+v; want node 1 as its leader, only replica and ISR, no "+
+						"offline replica and no error", *topic.Topic, part)
 				}
 			}
 			if topic.TopicID == [16]byte{} || topic.AuthorizedOperations != operationsOmitted {
-				t.Errorf("%+v", topic)
+				t.Errorf("Metadata returned the topic %+v, want a topic ID and no authorized operations", topic)
 			}
 		}
 		off := startNode(t, Options{}, "auto.create.topics.enable=false").dial()

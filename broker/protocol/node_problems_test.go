@@ -97,7 +97,8 @@ func TestStoppedPartition(t *testing.T) {
 			resp := roundTrip[*kmsg.ProduceResponse](p, produceTo(12, "t", id, 1, -1, batchOf("c")))
 			if r := resp.Topics[0].Partitions[0]; r.ErrorCode != kerr.KafkaStorageError.Code ||
 				!strings.Contains(*r.ErrorMessage, "t-1 is ") {
-				t.Errorf("%+v", r)
+				t.Errorf("the produce to the offline partition returned %+v, want KAFKA_STORAGE_ERROR with a message "+
+					"that names t-1", r)
 			}
 		}
 		if got := n.s.Stats().RejectedBatches; got["KAFKA_STORAGE_ERROR"] != 3 || len(got) != 1 {
@@ -107,7 +108,7 @@ func TestStoppedPartition(t *testing.T) {
 			t.Errorf("%d lines: %s", got, &log.text)
 		}
 		if h := n.Health(); !h.Ready || len(h.Unserved) != 1 || !strings.Contains(h.Unserved[0], "t-1 is ") {
-			t.Errorf("%+v", h)
+			t.Errorf("Health() = %+v; want ready, with only t-1 unserved", h)
 		}
 	})
 }

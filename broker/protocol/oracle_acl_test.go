@@ -129,7 +129,7 @@ func (x *aclTranscript) connectAs(user string) *peer {
 	token := withVersion(kmsg.NewPtrSASLAuthenticateRequest(), 2)
 	token.SASLAuthBytes = []byte("\x00" + user + "\x00p")
 	if r := roundTrip[*kmsg.SASLAuthenticateResponse](p, token); r.ErrorCode != 0 {
-		x.t.Fatalf("%s: %s %s", user, kerrName(r.ErrorCode), *r.ErrorMessage)
+		x.t.Fatalf("authenticate as %s: %s: %s", user, kerrName(r.ErrorCode), *r.ErrorMessage)
 	}
 	return p
 }
@@ -226,7 +226,7 @@ func (x *aclTranscript) grant(admin *peer) {
 	add(acl.Cluster, acl.Literal, acl.ClusterName, "owner", acl.All)
 	for _, r := range roundTrip[*kmsg.CreateACLsResponse](admin, req).Results {
 		if r.ErrorCode != 0 {
-			x.t.Fatalf("%s: %s", kerrName(r.ErrorCode), *r.ErrorMessage)
+			x.t.Fatalf("create an ACL: %s: %s", kerrName(r.ErrorCode), *r.ErrorMessage)
 		}
 	}
 }

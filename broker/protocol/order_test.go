@@ -206,7 +206,7 @@ func TestWaitsBehindPoll(t *testing.T) {
 			t.Errorf("the fetch saw a later request's records: %+v", r)
 		}
 		if r := receive[*kmsg.ProduceResponse](p, put, 2).Topics[0].Partitions[0]; r.ErrorCode != 0 {
-			t.Errorf("%v", kerr.ErrorForCode(r.ErrorCode))
+			t.Errorf("the produce after the long poll returned %v, want no error", kerr.ErrorForCode(r.ErrorCode))
 		}
 	})
 }

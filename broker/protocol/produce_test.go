@@ -139,14 +139,15 @@ func TestCorruptRecords(t *testing.T) {
 				"cut short": patchBatch(short, 60, 2), "another codec": patchBatch(good, 22, byte(codec%4+1)),
 			} {
 				if got := send(raw); got != kerr.CorruptMessage.Code {
-					t.Errorf("%v, %s: %v", codec, what, kerr.ErrorForCode(got))
+					t.Errorf("%v, %s: the produce returned %v, want CORRUPT_MESSAGE",
+						codec, what, kerr.ErrorForCode(got))
 				}
 			}
 			if got := send(patchBatch(good, 42, 1)); got != 0 {
 				t.Errorf("%v, max timestamp: %v", codec, kerr.ErrorForCode(got))
 			}
 			if got := send(good); got != 0 {
-				t.Errorf("%v: %v", codec, kerr.ErrorForCode(got))
+				t.Errorf("%v: the produce of an intact batch returned %v, want no error", codec, kerr.ErrorForCode(got))
 			}
 		}
 		if got := send(buildBatch(batch.Zstd, 0, -1, -1, -1,
@@ -213,7 +214,7 @@ func TestStoredBytes(t *testing.T) {
 		for i, raw := range [][]byte{first, second} {
 			if r := roundTrip[*kmsg.ProduceResponse](p, produceTo(9, "t", id, 0, -1, raw)).
 				Topics[0].Partitions[0]; r.ErrorCode != 0 || r.BaseOffset != int64(3*i) {
-				t.Fatalf("%+v", r)
+				t.Fatalf("the produce of batch %d returned %+v, want no error and base offset %d", i, r, 3*i)
 			}
 		}
 		got := roundTrip[*kmsg.FetchResponse](p, fetchFrom(13, "", id, 0, 0)).Topics[0].Partitions[0].RecordBatches

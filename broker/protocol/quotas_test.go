@@ -53,7 +53,7 @@ func (n *testNode) setQuota(entity, key string, value float64) {
 	n.t.Helper()
 	if r := roundTrip[*kmsg.AlterClientQuotasResponse](n.dial(), alterQuota(entity, key, value)).
 		Entries[0]; r.ErrorCode != 0 {
-		n.t.Fatalf("%s %s=%v: %d %s", entity, key, value, r.ErrorCode, *r.ErrorMessage)
+		n.t.Fatalf("set the quota %s=%v for %s: error code %d: %s", key, value, entity, r.ErrorCode, *r.ErrorMessage)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestOrderOfAlteredQuotaEntity(t *testing.T) {
 		for _, entity := range []string{"user=u,client-id=c", "client-id=c,user=u"} {
 			resp := roundTrip[*kmsg.AlterClientQuotasResponse](p, alterQuota(entity, "producer_byte_rate", 5000))
 			if got := resp.Entries[0].Entity; len(got) != 2 || got[0].Type != "client-id" || got[1].Type != "user" {
-				t.Errorf("%s: %+v", entity, got)
+				t.Errorf("altering the quota of %s returned the entity %+v, want client-id and then user", entity, got)
 			}
 		}
 	})

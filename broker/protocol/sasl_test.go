@@ -165,11 +165,11 @@ func TestLogin(t *testing.T) {
 		n := saslNode(t, "connections.max.reauth.ms=600000")
 		p := n.dial()
 		if r := p.saslHandshake(1, "PLAIN"); r.ErrorCode != 0 || len(r.SupportedMechanisms) != 1 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("the handshake for PLAIN returned %+v, want no error and one mechanism", r)
 		}
 		if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis < 590_000 ||
 			r.SessionLifetimeMillis > 600_000 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("the authentication returned %+v, want no error and a session lifetime of 590 to 600 s", r)
 		}
 		if r := p.saslAuthenticate("again"); r.ErrorCode != kerr.IllegalSaslState.Code {
 			t.Errorf("a token without a handshake: %+v", r)
@@ -193,7 +193,8 @@ func TestLogin(t *testing.T) {
 				p.saslHandshake(1, "PLAIN")
 				if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false, "t")); len(r.Topics) != 1 ||
 					r.Topics[0].ErrorCode != kerr.IllegalSaslState.Code || len(r.Brokers) != 0 {
-					t.Errorf("%+v", r)
+					t.Errorf("Metadata between the handshake and the authentication returned %+v, want "+
+						"ILLEGAL_SASL_STATE for one topic, and no brokers", r)
 				}
 			},
 			"a large one in between": func(p *peer) {
@@ -225,10 +226,10 @@ func TestBareTokens(t *testing.T) {
 		p.write(setFrameSize(append(make([]byte, 4), "\x00a\x00p"...)))
 		answer := make([]byte, 4)
 		if _, err := io.ReadFull(p.nc, answer); err != nil || binary.BigEndian.Uint32(answer) != 0 {
-			t.Fatalf("% x, %v", answer, err)
+			t.Fatalf("the response to a bare token is % x, %v; want the size 0", answer, err)
 		}
 		if r := roundTrip[*kmsg.MetadataResponse](p, metadataRequest(12, false)); len(r.Brokers) != 1 {
-			t.Errorf("%+v", r)
+			t.Errorf("after the authentication with a bare token, Metadata returned %+v, want one broker", r)
 		}
 		p = n.dial()
 		p.saslHandshake(0, "PLAIN")
@@ -245,7 +246,7 @@ func TestSessionEnds(t *testing.T) {
 		p := n.dial()
 		p.saslHandshake(1, "PLAIN")
 		if r := p.saslAuthenticate("\x00a\x00p"); r.ErrorCode != 0 || r.SessionLifetimeMillis > 1 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("the authentication returned %+v, want no error and a session lifetime of at most 1 ms", r)
 		}
 		time.Sleep(2 * time.Millisecond)
 		p.send(metadataRequest(12, false))
@@ -275,7 +276,8 @@ func TestStrangers(t *testing.T) {
 			}
 			if r := roundTrip[*kmsg.ApiVersionsResponse](p,
 				sampleRequest(keyAPIVersions, 4, [16]byte{})); r.ErrorCode != 0 {
-				t.Errorf("%+v", r)
+				t.Errorf("%s: with 300 unauthenticated connections open, ApiVersions returned %+v, want no error",
+					listener, r)
 			}
 			n.s.mu.Lock()
 			for c := range n.s.conns {
@@ -321,7 +323,8 @@ func TestGuessing(t *testing.T) {
 				p := n.dial()
 				p.saslHandshake(1, "PLAIN")
 				if r := p.saslAuthenticate("\x00a\x00" + password); (r.ErrorCode == 0) != (password == "p") {
-					t.Fatalf("%s: %s", password, kerrName(r.ErrorCode))
+					t.Fatalf("the authentication with password %q returned %s, want success only for \"p\"",
+						password, kerrName(r.ErrorCode))
 				}
 			}
 			if got, want := n.s.authFailures.recordFailure(n.dial().host(), 1,

@@ -126,7 +126,7 @@ func TestRereadDetectsChanges(t *testing.T) {
 		data[len(data)-2]++
 		f := &fetcher{c: &conn{server: n.s, ctx: t.Context()}}
 		if _, err := f.reread(appendBatchParts(nil, data, l.Log, 0)[0], 0, data); !errors.Is(err, errRecordsChanged) {
-			t.Errorf("got %v", err)
+			t.Errorf("reread of records that differ from the log returned %v, want errRecordsChanged", err)
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestReleaseTLSInput(t *testing.T) {
 		for at := 0; at < len(got); at += 10 {
 			_, peekErr := c.peekFrameSize()
 			if _, err := io.ReadFull(c.reader, got[at:at+10]); err != nil || peekErr != nil {
-				t.Fatal(err, peekErr)
+				t.Fatalf("at byte %d, the read returned %v and peekFrameSize %v; want no errors", at, err, peekErr)
 			}
 			c.releaseReadBuffers()
 		}

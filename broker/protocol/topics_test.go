@@ -155,7 +155,7 @@ func TestConfigs(t *testing.T) {
 		// Kafka Connect expects to read back exactly what it has set.
 		for _, policy := range []string{"compact", "compact,delete", "delete"} {
 			if c := p.alterConfigs(topic, "t", 0, false, "cleanup.policy", policy); c != 0 {
-				t.Errorf("%s: %d", policy, c)
+				t.Errorf("setting cleanup.policy=%s returned error code %d, want 0", policy, c)
 			}
 			check(topic, "t", "cleanup.policy", policy, kmsg.ConfigSourceDynamicTopicConfig)
 		}
