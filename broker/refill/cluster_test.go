@@ -111,7 +111,7 @@ func TestConsentReachesTheLeader(t *testing.T) {
 		f.await("absent-archive", f.obstacles)
 		skipped, err := f.nodes[2].SkipArchive(f.Context(), partitionT)
 		if err != nil || len(skipped) != 1 {
-			f.Fatal(skipped, err)
+			f.Fatalf("SkipArchive = %v, %v; want one skipped partition", skipped, err)
 		}
 		f.expectDurably("0:a=1")
 	})
