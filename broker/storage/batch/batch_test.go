@@ -83,11 +83,12 @@ func TestPatch(t *testing.T) {
 	SetLeaderEpoch(raw, 9)
 	h, err := Check(raw) // neither is under the CRC
 	if err != nil || h.BaseOffset != 5_000_000_000 || h.LeaderEpoch != 9 || h.LastOffset() != 5_000_000_002 {
-		t.Fatalf("%+v, %v", h, err)
+		t.Fatalf("after SetBaseOffset and SetLeaderEpoch, Check = %+v, %v; "+
+			"want offsets 5000000000 to 5000000002 in epoch 9", h, err)
 	}
 	SetAppendTime(raw, 123)
 	if h, err = Check(raw); err != nil || !h.LogAppendTime() || h.MaxTimestamp != 123 {
-		t.Fatalf("%+v, %v", h, err)
+		t.Fatalf("after SetAppendTime(123), Check = %+v, %v; want log append time and max timestamp 123", h, err)
 	}
 	if err := Records(raw, testLimit, func(r Record) error {
 		if r.Timestamp != 123 {
@@ -149,7 +150,7 @@ func TestCheckStoredAllowsGaps(t *testing.T) {
 	raw := sample(t, LZ4, 10)
 	out, kept, err := Filter(raw, testLimit, func(r Record) bool { return r.Offset == 1003 || r.Offset == 1008 })
 	if err != nil || kept != 2 {
-		t.Fatal(kept, err)
+		t.Fatalf("Filter kept %d records with error %v, want 2", kept, err)
 	}
 	if _, err := CheckStored(out); err != nil {
 		t.Error(err)
@@ -184,7 +185,8 @@ func TestEach(t *testing.T) {
 		sizes = append(sizes, len(raw))
 		return nil
 	}); err != nil || !slices.Equal(sizes, []int{len(a), len(b), len(a)}) {
-		t.Error(sizes, err)
+		t.Errorf("Each visited batches of the sizes %v and returned %v; want %v",
+			sizes, err, []int{len(a), len(b), len(a)})
 	}
 	err := Each(payload[:len(payload)-1], func(Header, []byte) error { return nil })
 	var e *Error
@@ -198,7 +200,7 @@ func TestEach(t *testing.T) {
 	}
 	stop := errors.New("stop")
 	if err = Each(payload, func(Header, []byte) error { return stop }); err != stop {
-		t.Errorf("got %v", err)
+		t.Errorf("Each returned %v, want the callback's error %v", err, stop)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestCodecs(t *testing.T) {
 		for _, c := range allCodecs {
 			packed, err := compress(c, DefaultLevel, nil, body)
 			if err != nil {
-				t.Fatal(name, c, err)
+				t.Fatalf("compress the body %q with %v: %v", name, c, err)
 			}
 			if c != None && len(body) == 0 && len(packed) == 0 {
 				continue
@@ -168,7 +168,8 @@ func TestErrorsAreTyped(t *testing.T) {
 		_, err := decompress(c, []byte("not compressed at all"), 1<<20)
 		var e *Error
 		if !errors.As(err, &e) || e.Reason != BadCompress {
-			t.Errorf("%s: %v", c, err)
+			t.Errorf("decompressing plain text with %s returned %v, want an Error with the reason %s",
+				c, err, BadCompress)
 		}
 	}
 }

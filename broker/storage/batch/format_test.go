@@ -25,7 +25,8 @@ func TestFormatPage(t *testing.T) {
 	}
 	h, err := Check(raw)
 	if err != nil || CheckRecords(raw, 1<<10) != nil {
-		t.Fatal(h, err)
+		t.Fatalf("the batch of the format page is invalid: Check = %+v, %v; CheckRecords = %v",
+			h, err, CheckRecords(raw, 1<<10))
 	}
 	if h.BaseOffset != 42 || h.LeaderEpoch != 3 || h.ProducerID != 9 || h.ProducerEpoch != 1 || h.BaseSequence != 7 ||
 		h.LastSequence() != 8 {

@@ -57,11 +57,13 @@ func readMessage(t *testing.T, b []byte) (h Header, got []string) {
 func TestMessages(t *testing.T) {
 	if h, got := readMessage(t, oldMessage(0, 7, 0, 0, nil, []byte("v"))); !slices.Equal(got,
 		[]string{`7@-1 ""="v"`}) || h.Magic != 0 || h.Size() != MinMessageSize+1 {
-		t.Errorf("%+v %v", h, got)
+		t.Errorf("a message with magic 0 reads as %+v with the records %q; "+
+			"want magic 0, size %d, and value v at offset 7 without a timestamp", h, got, MinMessageSize+1)
 	}
 	if h, got := readMessage(t, oldMessage(1, 7, 1234, 0, []byte("k"), nil)); !slices.Equal(got,
 		[]string{`7@1234 "k"=""`}) || h.Magic != 1 {
-		t.Errorf("%+v %v", h, got)
+		t.Errorf("a message with magic 1 reads as %+v with the records %q; "+
+			"want magic 1, and key k at offset 7 with timestamp 1234", h, got)
 	}
 	for _, codec := range []Codec{Gzip, Snappy, LZ4} {
 		for magic, offsets := range [][]int64{{40, 42, 43}, {0, 2, 3}} { // one offset was removed by compaction
@@ -122,7 +124,8 @@ func FuzzFromMessage(f *testing.F) {
 		}
 		if h, raw, err := FromMessage(b, 1<<16); err == nil {
 			if _, err := CheckStored(raw); err != nil || h.Size() > len(b) {
-				t.Errorf("%+v: %v", h, err)
+				t.Errorf("FromMessage converted %d bytes to %+v, for which CheckStored returns %v; "+
+					"want a valid batch, and a message size within the input", len(b), h, err)
 			}
 		}
 	})

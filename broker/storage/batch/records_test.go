@@ -105,14 +105,15 @@ func TestBounded(t *testing.T) {
 		calls := 0
 		if err := WithMemoryBound(raw, testLimit,
 			func(limit int) error { calls++; return CheckRecords(raw, limit) }); err != nil {
-			t.Errorf("%v: %v", c, err)
+			t.Errorf("%v: CheckRecords under WithMemoryBound returned %v, want no error", c, err)
 		}
 		if want := map[Codec]int{None: 1, Snappy: 2, Gzip: 3, LZ4: 3, Zstd: 3}[c]; calls != want {
 			t.Errorf("%v: %d calls for %d bytes", c, calls, len(raw))
 		}
 		if r, found, err := FirstRecordSince(raw, testLimit, 7, 1001); err != nil || !found || r.Offset != 8 ||
 			r.Timestamp != 2000 {
-			t.Errorf("%v: %+v %v, %v", c, r, found, err)
+			t.Errorf("%v: FirstRecordSince for timestamp 1001 = %+v, %v, %v; want offset 8 with timestamp 2000",
+				c, r, found, err)
 		}
 		if _, found, err := FirstRecordSince(raw, testLimit, 9, 0); err != nil || found {
 			t.Errorf("%v: found a record past the end, %v", c, err)
