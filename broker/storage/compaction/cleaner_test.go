@@ -84,7 +84,8 @@ func TestHorizons(t *testing.T) {
 				continue
 			}
 			if h, err = batch.CheckStored(out); err != nil || batch.CheckRecords(out, 1<<20) != nil {
-				t.Fatal(err, batch.CheckRecords(out, 1<<20))
+				t.Fatalf("%s, run %d: the cleaned batch is invalid: CheckStored = %v, CheckRecords = %v",
+					name, i, err, batch.CheckRecords(out, 1<<20))
 			}
 			if at, set := h.DeleteHorizon(); !set || at != s.horizon ||
 				h.LeaderEpoch != int32(map[bool]int{true: 2, false: -1}[name == "tombstones"]) {
