@@ -64,7 +64,7 @@ func TestGoldenIdentity(t *testing.T) {
 	got, err := decodeIdentity(golden)
 	must(t, err)
 	if got != id {
-		t.Fatalf("%+v", got)
+		t.Fatalf("the identity of the format page decodes to %+v, want %+v", got, id)
 	}
 	for at, b := range map[int]byte{0: 4, 1: 9, 2: 1, 7: 0x80} {
 		bad := bytes.Clone(golden)
@@ -81,7 +81,7 @@ func TestGoldenIdentity(t *testing.T) {
 	text2, err := json.Marshal(id)
 	must(t, err)
 	if !strings.Contains(string(text2), `"directoryId":"101112131415161718191a1b1c1d1e1f"`) {
-		t.Fatal(string(text2))
+		t.Fatalf("the identity's JSON is %s, want directoryId in hexadecimal", text2)
 	}
 }
 
@@ -109,7 +109,8 @@ func TestOpen(t *testing.T) {
 	d := open(t, m, 7)
 	id := d.Identity()
 	if id.NodeID != 7 || id.MemberID == 0 || len(id.ClusterID) != 22 || id.Bootstrapped {
-		t.Fatalf("%+v", id)
+		t.Fatalf("a new directory has the identity %+v; want node 7, a member ID, a cluster ID of 22 characters, and "+
+			"not bootstrapped", id)
 	}
 	if _, err := Open(m, "/data", options(7)); !errors.Is(err, ErrLocked) {
 		t.Fatal(err)
@@ -117,7 +118,7 @@ func TestOpen(t *testing.T) {
 	info, err := Inspect(m, "/data")
 	must(t, err)
 	if !info.Running || info.Identity != id {
-		t.Fatalf("%+v", info)
+		t.Fatalf("Inspect of an open directory = %+v, want it running with the identity %+v", info, id)
 	}
 	must(t, m.Mkdir(d.Path(WALDir)))
 	if !info.Bootstrapping {
@@ -225,13 +226,14 @@ func TestInspectChangesNothing(t *testing.T) {
 	info, err := Inspect(f, "/data")
 	must(t, err)
 	if info.Running || len(info.Unknown) != 0 {
-		t.Fatalf("%+v", info)
+		t.Fatalf("Inspect = %+v, want a directory that is not running and has no unknown files", info)
 	}
 	n := 0
 	bad, err := ReadIncidents(f, "/data", func(Incident) { n++ })
 	must(t, err)
 	if n != 1 || len(bad) != 0 {
-		t.Fatal(n, bad)
+		t.Fatalf("ReadIncidents found %d incidents and the invalid lines %v, want one incident and no invalid line",
+			n, bad)
 	}
 }
 
@@ -248,7 +250,7 @@ func TestRandomSourceFails(t *testing.T) {
 	d, err := Open(vfstest.NewMem(1), "/data", o)
 	must(t, err)
 	if d.Identity().ClusterID != "-mine" {
-		t.Fatal(d.Identity())
+		t.Fatalf("the new directory has the cluster ID %q, want the configured %q", d.Identity().ClusterID, "-mine")
 	}
 }
 

@@ -26,7 +26,7 @@ func incidents(t testing.TB, fsys vfs.FS) (ids []string, bad []BadLine) {
 func TestLedger(t *testing.T) {
 	m := vfstest.NewMem(1)
 	if ids, bad := incidents(t, m); ids != nil || bad != nil {
-		t.Fatal(ids, bad)
+		t.Fatalf("an empty disk has the incidents %v and the invalid lines %v, want none", ids, bad)
 	}
 	d := open(t, m, 1)
 	first := Incident{Class: Corrupt, File: "wal/3", Offset: 8192, Length: 4096, Topic: "t", Partition: 2,
@@ -39,7 +39,7 @@ func TestLedger(t *testing.T) {
 	id2, err := d.Report(again)
 	must(t, err)
 	if id != "inc-1" || id2 != "inc-1" {
-		t.Fatal(id, id2)
+		t.Fatalf("two reports of one incident returned the IDs %s and %s, want inc-1 for both", id, id2)
 	}
 	other := first
 	other.Partition = 3
@@ -54,14 +54,15 @@ func TestLedger(t *testing.T) {
 	must(t, m.SetBytes("/data/incidents.jsonl", append(b, `{"id":"inc-3","ti`...)))
 	d = open(t, m, 1)
 	if same, err := d.Report(again); err != nil || same != "inc-1" {
-		t.Fatal(same, err)
+		t.Fatalf("after the restart, Report of the first incident = %q, %v; want inc-1", same, err)
 	}
 	if id3, err := d.Report(Incident{Class: Offline, Topic: "t", Message: "m"}); err != nil || id3 != "inc-3" {
-		t.Fatal(id3, err)
+		t.Fatalf("after a torn line, Report of a new incident = %q, %v; want inc-3", id3, err)
 	}
 	ids, bad := incidents(t, m)
 	if fmt.Sprint(ids) != "[inc-1 inc-2 inc-3]" || len(bad) != 1 || bad[0].Offset != int64(len(b)) {
-		t.Fatal(ids, bad)
+		t.Fatalf("the incident log has the IDs %v and the invalid lines %v; "+
+			"want inc-1 to inc-3, and one invalid line at byte %d", ids, bad, len(b))
 	}
 	var got Incident
 	_, err = ReadIncidents(m, "/data", func(i Incident) {
@@ -72,15 +73,17 @@ func TestLedger(t *testing.T) {
 	must(t, err)
 	first.ID, first.Time = "inc-1", time.Unix(1_800_000_000, 0).UTC()
 	if got != first {
-		t.Fatalf("%+v", got)
+		t.Fatalf("the first incident reads back as %+v, want %+v", got, first)
 	}
 	must(t, m.Flip("/data/incidents.jsonl", 30, 1))
 	if ids, bad := incidents(t, m); len(ids) != 2 || len(bad) != 2 || bad[0].Reason != "CRC differs" {
-		t.Fatal(ids, bad)
+		t.Fatalf("after a bit flip, the incident log has the IDs %v and the invalid lines %v; "+
+			"want two of each, the first line with a wrong CRC", ids, bad)
 	}
 	must(t, m.SetBytes("/data/incidents.jsonl", append(bytes.Repeat([]byte("x"), 200_000), "\n\n{}\n"...)))
 	if ids, bad := incidents(t, m); ids != nil || len(bad) != 2 || bad[0].Length != 200_001 {
-		t.Fatal(ids, bad)
+		t.Fatalf("a log of garbage has the IDs %v and the invalid lines %v; "+
+			"want no ID and two invalid lines, the first of 200001 bytes", ids, bad)
 	}
 }
 
@@ -121,10 +124,10 @@ func TestEvidence(t *testing.T) {
 		path, err := d.SaveEvidence("wal/3@8192", []byte(want.data))
 		must(t, err)
 		if path != want.path {
-			t.Fatalf("%d: %s", i, path)
+			t.Fatalf("call %d: SaveEvidence of %q returned %s, want %s", i, want.data, path, want.path)
 		}
 		if b, err := m.Bytes("/data/" + path); err != nil || string(b) != want.data {
-			t.Fatal(string(b), err)
+			t.Fatalf("reading %s returned %q, %v; want %q", path, b, err, want.data)
 		}
 	}
 	big := make([]byte, 3<<20+5)
@@ -134,7 +137,8 @@ func TestEvidence(t *testing.T) {
 		path, err := SaveEvidenceRange(m, "/data", "big", "/data/big", 3, 1<<40)
 		must(t, err)
 		if b, err := m.Bytes("/data/" + path); err != nil || !bytes.Equal(b, big[3:]) || path != "evidence/big" {
-			t.Fatal(path, len(b), err)
+			t.Fatalf("SaveEvidenceRange saved %d bytes in %s (read error: %v); "+
+				"want the source's last %d bytes in evidence/big", len(b), path, err, len(big)-3)
 		}
 	}
 	f := vfstest.NewFaulty(m)
@@ -209,14 +213,14 @@ func TestQuarantine(t *testing.T) {
 		path, err := d.Quarantine("stray", "nobody knows it")
 		must(t, err)
 		if path != want {
-			t.Fatal(path)
+			t.Fatalf("Quarantine moved the file to %s, want %s", path, want)
 		}
 		b, err := m.Bytes("/data/" + path + ".why.json")
 		must(t, err)
 		var note sidecar
 		must(t, json.Unmarshal(b, &note))
 		if note.From != "stray" || note.Why != "nobody knows it" || note.Size != 5 {
-			t.Fatalf("%+v", note)
+			t.Fatalf("the note of the quarantined file is %+v, want its name stray, the given reason and size 5", note)
 		}
 	}
 	for _, name := range []string{"../outside", "/data/stray", "missing"} {
@@ -253,7 +257,7 @@ func TestLongNames(t *testing.T) {
 		t.Errorf("%d bytes: %s", len(a), a)
 	}
 	if got := flattenPath("topics/orders-0"); got != "topics_orders-0" {
-		t.Error(got)
+		t.Errorf("flattenPath(%q) = %q, want %q", "topics/orders-0", got, "topics_orders-0")
 	}
 }
 
