@@ -42,7 +42,8 @@ func TestRecords(t *testing.T) {
 func TestUnread(t *testing.T) {
 	denied := fmt.Errorf("read it: %w", &fs.PathError{Op: "open", Path: "x", Err: fs.ErrPermission})
 	if ReadErrorCode(denied) != Denied || ReadErrorCode(os.ErrDeadlineExceeded) != Unreadable {
-		t.Error(ReadErrorCode(denied), ReadErrorCode(os.ErrDeadlineExceeded))
+		t.Errorf("ReadErrorCode = %v for a permission error and %v for a timeout, want %v and %v",
+			ReadErrorCode(denied), ReadErrorCode(os.ErrDeadlineExceeded), Denied, Unreadable)
 	}
 }
 
