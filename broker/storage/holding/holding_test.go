@@ -33,7 +33,7 @@ func TestSkippedOffsetsAreNotKept(t *testing.T) {
 	r.Holes, err = ReadPieces(source, 0, r.End, r.Observe)
 	p := inventory.Resolve(inventory.Evidence{Copies: []inventory.Copy{r.Copy}}, inventory.Consent{})
 	if err != nil || p.Kept != 2 || !slices.Equal(p.Lost, inventory.Offsets{{First: 1, End: 2}}) {
-		t.Fatalf("%+v, %v", p, err)
+		t.Fatalf("ReadPieces returned %v, and Resolve %+v; want no error, Kept 2, and only offset 1 lost", err, p)
 	}
 }
 
@@ -43,7 +43,8 @@ func TestObserveIgnoresAbsurdTimestamps(t *testing.T) {
 		r.Observe(&batch.Header{MaxTimestamp: ms}, nil)
 	}
 	if _, err := json.Marshal(r); err != nil || r.Newest.UnixMilli() != 5000 {
-		t.Fatalf("%v, %v", r.Newest, err)
+		t.Fatalf("the newest timestamp is %d ms, and json.Marshal returned %v; want 5000 ms and no error",
+			r.Newest.UnixMilli(), err)
 	}
 }
 
