@@ -26,7 +26,7 @@ func TestCases(t *testing.T) {
 				!p.NewestKept.IsZero(), p.IsAsPlanned)
 			for part := range strings.SplitSeq(want, "; ") {
 				if part == "" || !strings.Contains(got, part+",") {
-					t.Errorf("%s\n%s\ngot %s", lines[0], line, got)
+					t.Errorf("%s\nResolve(%s)\ngot  %s\nwant %q among its parts", lines[0], given, got, part)
 				}
 			}
 		}

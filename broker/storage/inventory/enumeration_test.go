@@ -55,7 +55,7 @@ func enumerate(t *testing.T, name string, worlds []world, damages []damage, judg
 		judged++
 		v := newVerdict(in)
 		if err := judge(v); err != nil {
-			t.Fatalf("%s: %v\n%+v\n%s", name, err, in, summarize(&v.result))
+			t.Fatalf("%s: %v\nincident: %+v\nresult: %s", name, err, in, summarize(&v.result))
 		}
 		if in.unclean == 0 {
 			v.addRecovered(recovered)

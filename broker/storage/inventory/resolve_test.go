@@ -83,7 +83,7 @@ func TestGroupProvesNoLoss(t *testing.T) {
 		Positions: []Position{{"slow", 3}, {"fast", 15}, {"fast", 20}, {"absurd", math.MaxInt64}},
 	})
 	if p.LostRecords != 2 || *p.UnknownFrom != 12 || p.UsedEnd != 20 {
-		t.Fatalf("%+v", p)
+		t.Fatalf("Resolve = %+v; want 2 lost records, UnknownFrom 12 and UsedEnd 20", p)
 	}
 	l := Sum([]Partition{p})
 	text := strings.Join(l.Describe(), "\n")
@@ -112,7 +112,8 @@ func TestDescribeIsBounded(t *testing.T) {
 		}
 		for _, line := range lines {
 			if len(line) > Width || strings.Contains(line, "\x1b") {
-				t.Fatalf("%q", line)
+				t.Fatalf("DescribeWithin(%d) has the line %q, want at most %d bytes and no escape character",
+					limit, line, Width)
 			}
 		}
 	}
