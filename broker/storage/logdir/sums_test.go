@@ -63,7 +63,7 @@ func TestSumsFollowCuts(t *testing.T) {
 					t.Fatalf("%v of %d bytes are not covered by %v", gaps, len(file), entries)
 				}
 				err := segment.NewSumCheck(entries, size).Finish(fs, "", func(f finding.Finding) {
-					t.Fatalf("%+v", f)
+					t.Fatalf("after a flush, the check of the sums reports %+v, want no finding", f)
 				})
 				if err != nil {
 					t.Fatal(err)
