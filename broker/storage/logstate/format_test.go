@@ -229,7 +229,8 @@ func FuzzPayload(f *testing.F) {
 			again = v.Marshal()
 		}
 		if (err == nil && !bytes.Equal(again, b)) || (err != nil && !errors.Is(err, ErrMalformedPayload)) {
-			t.Fatalf("%x: %v", b, err)
+			t.Fatalf("parsing %x returned %v, and the result encodes to %x; want the same bytes or ErrMalformedPayload",
+				b, err, again)
 		}
 	})
 }

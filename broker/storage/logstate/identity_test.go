@@ -19,6 +19,6 @@ func TestDeletedDirName(t *testing.T) {
 		}
 	}
 	if got := DeletedDirName("t", 1, [16]byte{}); got != "t-1.00000000000000000000000000000000-delete" {
-		t.Error(got)
+		t.Errorf("DeletedDirName of t-1 with a zero topic ID = %q, want t-1.<32 zeros>-delete", got)
 	}
 }
