@@ -93,6 +93,6 @@ func TestStoredSampleOpens(t *testing.T) {
 	const want = "[{{A 01 2} f51ebded orders [{3 9}] [{5 9}] [{4 0}] 7 true true}] " +
 		"map[{B 01 2}:{{B 01 2} true [{0 3}]}] [A]"
 	if got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("the stored sample has the shortfalls, sightings and closed entries\n%s\nwant\n%s", got, want)
 	}
 }
