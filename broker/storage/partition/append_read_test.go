@@ -85,7 +85,7 @@ func TestIdleProducerIsNotFenced(t *testing.T) {
 		t.Fatal("the producer did not expire")
 	}
 	if a := r.mustAppend(l, makeBatch(1, "v", 1, 0, 3, r.now)); a.Base != 3 {
-		t.Fatalf("%+v", a)
+		t.Fatalf("the append of the expired producer returned %+v, want base offset 3", a)
 	}
 }
 
@@ -110,12 +110,14 @@ func TestDuplicateOfBatchInFlight(t *testing.T) {
 	r.wal.sync(1, nil)
 	if len(got) != 2 || got[0].Base != 0 || got[0].Duplicate || got[1].Base != 0 || got[1].Last != 1 ||
 		!got[1].Duplicate {
-		t.Fatalf("%+v", got)
+		t.Fatalf("after the first fsync, the appends returned %+v; want the batch at offset 0, and its duplicate at "+
+			"offsets 0 to 1", got)
 	}
 	r.wal.sync(-1, nil)
 	l.Append(raw, AppendInfo{}, done)
 	if len(got) != 4 || got[2].Base != 2 || !got[3].Duplicate || got[3].err != nil {
-		t.Fatalf("%+v", got)
+		t.Fatalf("after all fsyncs and another retry, the appends returned %+v; "+
+			"want four, the third at offset 2 and the fourth a duplicate without an error", got)
 	}
 }
 
@@ -150,7 +152,7 @@ func TestRefusals(t *testing.T) {
 	} {
 		a, err := r.append(l, c.raw)
 		if !errors.Is(err, c.want) || a.Base != -1 {
-			t.Errorf("%s: %+v, %v", name, a, err)
+			t.Errorf("%s: Append = %+v, %v; want base offset -1 and %v", name, a, err, c.want)
 		}
 	}
 	if l.LogEnd() != 0 {
@@ -182,7 +184,8 @@ func TestCompactedTopicNeedsKeys(t *testing.T) {
 	_, err = r.append(l, raw)
 	var refused *RecordError
 	if !errors.As(err, &refused) || !errors.Is(err, ErrInvalidRecord) || !slices.Equal(refused.Records, []int{1}) {
-		t.Fatalf("%v", err)
+		t.Fatalf("the append of a record without a key returned %v, want ErrInvalidRecord in a RecordError for record "+
+			"1", err)
 	}
 }
 
@@ -192,10 +195,10 @@ func TestLogAppendTime(t *testing.T) {
 	cfg.LogAppendTime = true
 	l := r.create(cfg)
 	if a := r.mustAppend(l, makeBatch(2, "v", -1, -1, -1, 5)); a.AppendTime != r.now {
-		t.Fatalf("%+v", a)
+		t.Fatalf("the append has the append time %d, want %d", a.AppendTime, r.now)
 	}
 	if off, ts, epoch, err := l.OffsetForTime(6); off != 0 || ts != r.now || epoch != 0 || err != nil {
-		t.Fatal(off, ts, epoch, err)
+		t.Fatalf("OffsetForTime(6) = %d, %d, %d, %v; want 0, %d, 0, nil", off, ts, epoch, err, r.now)
 	}
 }
 
@@ -231,7 +234,7 @@ func TestEpochs(t *testing.T) {
 	}
 	check(l)
 	if l.EpochAt(3) != 1 || l.EpochAt(4) != 3 {
-		t.Fatal(l.EpochAt(3), l.EpochAt(4))
+		t.Fatalf("offsets 3 and 4 are in the epochs %d and %d, want 1 and 3", l.EpochAt(3), l.EpochAt(4))
 	}
 	r.wal.wait.Wait()
 	l2, _ := r.reopen(logstate.State{}, logstate.DefaultConfig())
@@ -256,7 +259,7 @@ func TestReadBounds(t *testing.T) {
 		}
 		l.DeleteRecords(3, func(start int64, err error) {
 			if start != 3 || err != nil {
-				t.Error(start, err)
+				t.Errorf("DeleteRecords(3) returned the log start %d, %v; want 3", start, err)
 			}
 		})
 		r.wal.wait.Wait()
@@ -285,10 +288,10 @@ func TestSearchByTime(t *testing.T) {
 	r := newRig(t)
 	l := r.create(logstate.DefaultConfig())
 	if off, ts, epoch, err := l.OffsetForTime(0); off != -1 || ts != -1 || epoch != -1 || err != nil {
-		t.Fatal(off, ts, epoch, err)
+		t.Fatalf("in an empty log, OffsetForTime(0) = %d, %d, %d, %v; want -1, -1, -1, nil", off, ts, epoch, err)
 	}
 	if ts, off, _, err := l.MaxTimestamp(); off != -1 || ts != -1 || err != nil {
-		t.Fatal(off, ts, err)
+		t.Fatalf("in an empty log, MaxTimestamp returned %d at offset %d, %v; want -1 at offset -1", ts, off, err)
 	}
 	for i, ts := range []int64{100, 300, 200, 300, 150} {
 		r.mustAppend(l, makeBatch(2, "v", -1, -1, -1, ts))
@@ -308,7 +311,7 @@ func TestSearchByTime(t *testing.T) {
 		t.Errorf("time 101 after a concurrent flush: %d, %v; want 2", off, err)
 	}
 	if ts, off, _, err := l.MaxTimestamp(); ts != 300 || off != 2 || err != nil {
-		t.Fatal(ts, off, err)
+		t.Fatalf("MaxTimestamp returned %d at offset %d, %v; want 300 at offset 2", ts, off, err)
 	}
 	// The largest timestamp of the segment is before the log start.
 	deleted := make(chan error, 1)
@@ -334,7 +337,7 @@ func TestRetention(t *testing.T) {
 		t.Helper()
 		st, ok, err := l.Checkpoint(0)
 		if err = errors.Join(err, l.Checkpointed()); err != nil || !ok {
-			t.Fatal(ok, err)
+			t.Fatalf("the checkpoint returned ok %v, %v; want true, nil", ok, err)
 		}
 		return st
 	}
@@ -347,7 +350,8 @@ func TestRetention(t *testing.T) {
 	start := l.LocalStart()
 	if start <= 0 || len(deleted) != 1 ||
 		deleted[0] != (Deletion{0, start, deleted[0].Bytes, RetentionMs, cfg.RetentionMs}) {
-		t.Fatal(deleted, start)
+		t.Fatalf("retention by time deleted %+v, and the local start is %d; "+
+			"want one deletion for retention.ms, from 0 to a local start above 0", deleted, start)
 	}
 	if again := l.ApplyRetention(r.now+300, true); again != nil {
 		t.Fatalf("reported twice: %v", again)
@@ -357,7 +361,8 @@ func TestRetention(t *testing.T) {
 	}
 	st := checkpoint()
 	if names := logFiles(t, r.fs); len(names) != len(st.Segments) || st.Segments[0].Base > start || len(names) >= n {
-		t.Fatalf("%v, %+v", names, st.Segments)
+		t.Fatalf("after the checkpoint, the files are %v and the segments %+v; "+
+			"want fewer than %d files, one for each segment, from offset %d or earlier", names, st.Segments, n, start)
 	}
 	if l.Size() != size-deleted[0].Bytes {
 		t.Fatalf("%d of %d bytes remain after %v", l.Size(), size, deleted)
@@ -367,14 +372,15 @@ func TestRetention(t *testing.T) {
 	l.ApplyRetention(r.now, true)
 	r.wal.wait.Wait()
 	if checkpoint(); l.Size() < 500 || l.Size() > 900 {
-		t.Fatal(l.Size())
+		t.Fatalf("with retention.bytes=500, the log has %d bytes, want 500 to 900", l.Size())
 	}
 	cfg.RetentionBytes = 1
 	l.SetConfig(cfg)
 	deleted = l.ApplyRetention(r.now, true)
 	r.wal.wait.Wait()
 	if len(deleted) != 1 || deleted[0] != (Deletion{start, l.LocalStart(), deleted[0].Bytes, RetentionBytes, 1}) {
-		t.Fatal(deleted, l.LocalStart())
+		t.Fatalf("with retention.bytes=1, retention deleted %+v; want one deletion for that setting, from %d to the "+
+			"local start %d", deleted, start, l.LocalStart())
 	}
 	cfg.RetentionMs, cfg.RetentionBytes = 10, 500
 	l.SetConfig(cfg)
@@ -388,7 +394,7 @@ func TestRetention(t *testing.T) {
 		t.Fatalf("[%d, %d), %d bytes", l.LocalStart(), l.LogEnd(), l.Size())
 	}
 	if a := r.mustAppend(l, makeBatch(1, "v", -1, -1, -1, r.now)); a.Base != 24 {
-		t.Fatalf("%+v", a)
+		t.Fatalf("after all records expired, the append returned %+v, want base offset 24", a)
 	}
 }
 
@@ -411,6 +417,6 @@ func TestEpochAfterDeletedRecords(t *testing.T) {
 	got := logstate.AddEpoch(logstate.TrimEpochs([]logstate.EpochEntry{{Epoch: 0, Start: 0}, {Epoch: 1, Start: 3}}, 5,
 		6), 2, 5)
 	if !slices.Equal(got, []logstate.EpochEntry{{Epoch: 2, Start: 5}}) {
-		t.Fatalf("%v", got)
+		t.Fatalf("after TrimEpochs and AddEpoch, the epochs are %+v, want only epoch 2 from offset 5", got)
 	}
 }

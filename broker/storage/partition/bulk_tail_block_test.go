@@ -66,7 +66,7 @@ func TestTailBlockOfPartlyRejectedRound(t *testing.T) {
 				r.wal.sync(1, nil)
 				r.wal.sync(1, writer.ErrNoSpace)
 				if first, second := <-done, <-done; first != nil || !errors.Is(second, ErrNoSpace) {
-					t.Fatal(first, second)
+					t.Fatalf("the two appends of the round returned %v and %v, want nil and ErrNoSpace", first, second)
 				}
 				if test.throughWAL {
 					l.Append(batchOfSize("w", 100), AppendInfo{LeaderEpoch: 1}, func(Appended, error) {})
@@ -111,7 +111,7 @@ func TestCheckpointDuringRound(t *testing.T) {
 		go func() {
 			st, ok, err := l.Checkpoint(r.wal.Synced())
 			if !ok || err != nil {
-				t.Error(ok, err)
+				t.Errorf("during the round, Checkpoint returned ok %v, %v; want true, nil", ok, err)
 			}
 			checkpoint <- st
 		}()

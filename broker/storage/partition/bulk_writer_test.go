@@ -246,7 +246,7 @@ func TestBulkWriteIndexes(t *testing.T) {
 	r, l, _ := newBulkRig(t)
 	r.awaitAppends(r.appendWhileBusy(l, largeBatch("a"), largeBatch("b")), 3)
 	if _, ok, err := l.Checkpoint(0); !ok || err != nil {
-		t.Fatal(ok, err)
+		t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	if index, err := r.fs.Bytes(l.path(segment.Index.Name(0))); err != nil || len(index) != 2*segment.IndexEntrySize {
 		t.Fatalf("an index of %d bytes, %v", len(index), err)
@@ -290,7 +290,7 @@ func TestBulkWritePreallocation(t *testing.T) {
 		err := l.Flush()
 		size, other := l.segments.all[0].FileSize()
 		if err != nil || other != nil {
-			t.Fatal(err, other)
+			t.Fatalf("Flush returned %v and FileSize %v, want no errors", err, other)
 		}
 		return size - l.segments.all[0].Size()
 	}

@@ -51,7 +51,8 @@ func damageHeaders(t *testing.T, compact, clean bool) {
 		want[at] = v
 	}
 	if len(st.Segments) < 3 || (len(got) < len(want)) != clean {
-		t.Fatal(len(st.Segments), got)
+		t.Fatalf("the log has %d segments, and the records %v for %d offsets; want at least 3 segments, and gaps: %v",
+			len(st.Segments), got, len(want), clean)
 	}
 	if again, err := r.start(st, cfg); err != nil || fmt.Sprint(readValues(t, again)) != fmt.Sprint(got) {
 		t.Fatal("a restart without damage reads different records", err)

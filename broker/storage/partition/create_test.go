@@ -86,6 +86,6 @@ func TestLogWithoutFilesKeepsItsName(t *testing.T) {
 	}
 	_, dropErr := l.Drop(9)
 	if _, err := Create(r.env, successor, l.Config()); err != nil || dropErr != nil {
-		t.Error(err, dropErr)
+		t.Errorf("Drop returned %v, and the creation of the successor %v; want no errors", dropErr, err)
 	}
 }

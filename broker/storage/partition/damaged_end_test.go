@@ -19,7 +19,7 @@ func TestDamagedEnd(t *testing.T) {
 	}
 	st, ok, err := l.Checkpoint(0)
 	if err != nil || !ok || len(st.Segments) < 3 {
-		t.Fatal(len(st.Segments), ok, err)
+		t.Fatalf("Checkpoint returned %d segments, ok %v, %v; want at least 3, true, nil", len(st.Segments), ok, err)
 	}
 	second := st.Segments[1]
 	name := l.path(logdir.LogName(st.Segments[0].Base))

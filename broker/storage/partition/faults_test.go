@@ -50,7 +50,8 @@ func TestFailedWriteStopsThePartition(t *testing.T) {
 	}
 	if len(incidents) != 1 || incidents[0].Class != "partition-stopped" ||
 		incidents[0].Next != "chronik doctor --live /data" {
-		t.Fatalf("%+v", incidents)
+		t.Fatalf("the failed write reported the incidents %+v, want one of class partition-stopped that advises "+
+			"chronik doctor --live /data", incidents)
 	}
 	if used := r.env.Pool.Used(); used != 0 {
 		t.Fatalf("the offline partition keeps %d bytes of the node's memory", used)
@@ -82,11 +83,13 @@ func TestOfflinePartitionDoesNotPinWAL(t *testing.T) {
 		if err != nil || !ok || now.LSN != st.LSN || now.ParkedLSN != r.wal.Synced() ||
 			now.ParkedFile != "evidence/held" ||
 			now.End != 1 {
-			t.Fatalf("%+v, %v, %v", now, ok, err)
+			t.Fatalf("Checkpoint of the offline partition = %+v, %v, %v; "+
+				"want LSN %d, log end 1, and frames parked up to LSN %d in evidence/held",
+				now, ok, err, st.LSN, r.wal.Synced())
 		}
 	}
 	if !slices.Equal(held, []wal.LSN{st.LSN, r.wal.Synced()}) {
-		t.Fatal(held)
+		t.Fatalf("ParkFrames was called with the LSNs %v, want one call with %d and %d", held, st.LSN, r.wal.Synced())
 	}
 }
 
@@ -105,16 +108,16 @@ func TestFullDiskIsNoFailure(t *testing.T) {
 	}
 	disk.Inject(vfstest.Fault{Op: vfstest.OpWrite, Err: syscall.ENOSPC})
 	if _, ok, err := l.Checkpoint(0); ok || !errors.Is(err, ErrNoSpace) {
-		t.Fatal(ok, err)
+		t.Fatalf("on a full disk, Checkpoint returned ok %v, %v; want false, ErrNoSpace", ok, err)
 	}
 	if got := readValues(t, l); !slices.Equal(got, want) {
-		t.Fatalf("%v", got)
+		t.Fatalf("after the failed flushes, the log has %v, want %v", got, want)
 	}
 	if err := l.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if got := readValues(t, l); !slices.Equal(got, want) {
-		t.Fatalf("%v", got)
+		t.Fatalf("after the successful flush, the log has %v, want %v", got, want)
 	}
 }
 
@@ -127,7 +130,8 @@ func TestPoisonedWAL(t *testing.T) {
 	l.Append(makeBatch(1, "v", -1, -1, -1, r.now), AppendInfo{}, func(_ Appended, err error) { got <- err })
 	r.wal.sync(-1, errDisk)
 	if err := <-got; !errors.Is(err, errDisk) || !errors.Is(err, ErrOffline) || l.HighWatermark() != 0 {
-		t.Fatal(err, l.HighWatermark())
+		t.Fatalf("after a failed fsync, the append returned %v and the high watermark is %d; "+
+			"want errDisk with ErrOffline, and 0", err, l.HighWatermark())
 	}
 	l.Append(makeBatch(1, "v", -1, -1, -1, r.now), AppendInfo{}, func(_ Appended, err error) { got <- err })
 	if err := <-got; !errors.Is(err, ErrOffline) {
@@ -158,7 +162,7 @@ func TestTailMemoryIsBounded(t *testing.T) {
 		t.Fatalf("%d bytes in memory", most)
 	}
 	if n := len(readValues(t, l)); n != 8000 {
-		t.Fatal(n)
+		t.Fatalf("the log has %d records, want 8000", n)
 	}
 	if err := l.Flush(); err != nil {
 		t.Fatal(err)
@@ -214,13 +218,13 @@ func TestTruncate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := readValues(t, l); !slices.Equal(got, kept) || l.LogEnd() != 8 {
-		t.Fatalf("%v", got)
+		t.Fatalf("after Truncate(8), the log has %v and ends at %d; want %v and 8", got, l.LogEnd(), kept)
 	}
 	if _, err := r.append(l, makeBatch(1, "x", 1, 0, 20, r.now)); !errors.Is(err, ErrOutOfOrderSequence) {
 		t.Fatal(err)
 	}
 	if a := r.mustAppend(l, makeBatch(2, "a3", 1, 0, 6, r.now)); !a.Duplicate || a.Base != 6 {
-		t.Fatalf("%+v", a)
+		t.Fatalf("after the truncation, the retry of a kept batch returned %+v, want a duplicate at offset 6", a)
 	}
 	fill(l, 8, 5, "c")
 	want := readValues(t, l)
@@ -228,7 +232,7 @@ func TestTruncate(t *testing.T) {
 		t.Helper()
 		st, ok, err := l.Checkpoint(r.wal.Synced())
 		if err != nil || !ok {
-			t.Fatal(ok, err)
+			t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 		}
 		if err := verifySums(r.fs, "/data/topics/t-0", st); err != nil {
 			t.Fatal(err)
@@ -246,7 +250,8 @@ func TestTruncate(t *testing.T) {
 			t.Fatalf("seed %d: %v, want %v", seed, got, want)
 		}
 		if a := again.mustAppend(l2, makeBatch(2, "c4", 1, 0, 16, r.now)); !a.Duplicate || a.Base != 16 {
-			t.Fatalf("%+v", a)
+			t.Fatalf("seed %d: after the crash, the retry of the last batch returned %+v, want a duplicate at offset "+
+				"16", seed, a)
 		}
 		checkpoint(again, l2)
 	}
@@ -281,14 +286,14 @@ func TestTornBlockIsRestored(t *testing.T) {
 	}
 	l2, rp := r.reopen(st, logstate.DefaultConfig())
 	if got := readValues(t, l2); !slices.Equal(got, want) {
-		t.Fatalf("%v", got)
+		t.Fatalf("after the replay over a torn block, the log has %v, want %v", got, want)
 	}
 	codes := []finding.Code{}
 	for _, f := range rp.Findings() {
 		codes = append(codes, f.Code)
 	}
 	if !slices.Equal(codes, []finding.Code{finding.BlockRestored, finding.Rewritten}) {
-		t.Fatal(codes)
+		t.Fatalf("the replay has the findings %v, want %v and %v", codes, finding.BlockRestored, finding.Rewritten)
 	}
 }
 
@@ -394,14 +399,15 @@ func TestFailedWALTakesNothingOffline(t *testing.T) {
 	r.wal.sync(-1, nil)
 	st, ok, err := l.Checkpoint(r.wal.Synced())
 	if err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	got := make(chan error, 1)
 	l.Append(makeBatch(1, "v", -1, -1, -1, r.now), AppendInfo{}, func(_ Appended, err error) { got <- err })
 	r.wal.sync(-1, errDisk)
 	<-got
 	if now, ok, err := l.Checkpoint(r.wal.Synced()); err != nil || !ok || now.ParkedLSN != 0 || now.LSN != st.LSN {
-		t.Fatalf("%+v, %v, %v", now, ok, err)
+		t.Fatalf("after the WAL failed, Checkpoint = %+v, %v, %v; want LSN %d and no parked frames",
+			now, ok, err, st.LSN)
 	}
 }
 
@@ -449,7 +455,7 @@ func TestShapes(t *testing.T) {
 		t.Helper()
 		st, ok, err := l.Checkpoint(r.wal.Synced())
 		if err != nil || !ok {
-			t.Fatal(ok, err)
+			t.Fatalf("%s: Checkpoint returned ok %v, %v; want true, nil", when, ok, err)
 		}
 		var got []int32
 		for i, s := range st.Segments {
@@ -460,7 +466,7 @@ func TestShapes(t *testing.T) {
 				Size: s.Size, Exact: true, IndexIntervalBytes: s.Index.IndexInterval, Sealed: i < len(st.Segments)-1,
 			}
 			if _, err := segment.Verify(r.fs, l.dir, s.Base, o, func(f finding.Finding) {
-				t.Errorf("%s: %+v", when, f)
+				t.Errorf("%s: Verify of segment %d reports %+v, want no finding", when, s.Base, f)
 			}); err != nil {
 				t.Fatal(err)
 			}
@@ -504,7 +510,7 @@ func TestStopWithoutRoom(t *testing.T) {
 		r.mustAppend(l, makeBatch(1, "v", -1, -1, -1, r.now))
 		disk.Inject(vfstest.Fault{Op: vfstest.OpWrite, Match: file, Err: syscall.ENOSPC})
 		if err := l.Close(); !errors.Is(err, syscall.ENOSPC) {
-			t.Fatalf("%s: %v", file, err)
+			t.Fatalf("without space for %s, Close returned %v, want ENOSPC", file, err)
 		}
 		if _, _, err := l.Checkpoint(r.wal.Synced()); err != nil {
 			t.Fatal(err)

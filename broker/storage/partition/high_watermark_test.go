@@ -69,7 +69,8 @@ func TestHighWatermarkAfterARestart(t *testing.T) {
 	}
 	l.Commit(l.LeaderEpoch(), 3, 0)
 	if got := readValues(t, l); !slices.Equal(got, []string{"0:a-0", "1:a-1", "2:b-0"}) {
-		t.Fatal(got)
+		t.Fatalf("after the restart and a commit up to offset 3, the visible records are %v, want [0:a-0 1:a-1 2:b-0]",
+			got)
 	}
 	cfg.Replicated = false
 	l.SetConfig(cfg)

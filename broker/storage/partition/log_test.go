@@ -29,7 +29,7 @@ func TestAppendReadCheckpointReopen(t *testing.T) {
 	}
 	st, ok, err := l.Checkpoint(0)
 	if err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	if len(st.Segments) < 2 || st.End != int64(len(want)) {
 		t.Fatalf("state %+v", st)
@@ -62,7 +62,7 @@ func TestAppendReadCheckpointReopen(t *testing.T) {
 	}
 	st, ok, err = l.Checkpoint(0)
 	if err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("after Close, Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	l3, _ := r.reopen(st, cfg)
 	if got := readValues(t, l3); !slices.Equal(got, want) {

@@ -18,7 +18,8 @@ func TestCutToEmptySegment(t *testing.T) {
 	st := r.durableCheckpoint(l)
 	r.mustAppend(l, makeBatch(1, "goes", -1, -1, -1, 1))
 	if err := l.Truncate(1); err != nil || len(st.Segments) != 2 {
-		t.Fatal(err, st.Segments)
+		t.Fatalf("Truncate(1) returned %v, and the checkpoint before it has the segments %+v; "+
+			"want no error and two segments", err, st.Segments)
 	}
 	r.mustAppend(l, makeBatch(1, "follows", -1, -1, -1, 1))
 	if err := l.Flush(); err != nil {

@@ -18,7 +18,7 @@ func (r *rig) durableCheckpoint(l *Log) logstate.State {
 	r.wal.wait.Wait()
 	st, ok, err := l.Checkpoint(r.wal.Synced())
 	if err != nil || !ok {
-		r.t.Fatal(ok, err)
+		r.t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	if err := l.Checkpointed(); err != nil {
 		r.t.Fatal(err)
@@ -227,13 +227,15 @@ func TestTruncateInsideABatch(t *testing.T) {
 	r.mustAppend(l, makeBatch(5, "b", -1, 0, -1, r.now))
 	st := r.durableCheckpoint(l)
 	if err := l.Truncate(7); err != nil || l.LogEnd() != 5 {
-		t.Fatal(l.LogEnd(), err)
+		t.Fatalf("Truncate(7) returned %v, and the log ends at %d; want no error and 5, the start of the batch",
+			err, l.LogEnd())
 	}
 	r.wal.wait.Wait()
 	again := &rig{t: t, fs: r.fs.Kill(), wal: r.wal, now: r.now, saved: map[string][]byte{}}
 	if l2, _ := again.reopen(st, logstate.DefaultConfig()); l2.LogEnd() != 5 ||
 		!slices.Equal(readValues(t, l2), readValues(t, l)) {
-		t.Fatal(l2.LogEnd(), readValues(t, l2))
+		t.Fatalf("after the restart, the log ends at %d with %v, want 5 with %v",
+			l2.LogEnd(), readValues(t, l2), readValues(t, l))
 	}
 }
 

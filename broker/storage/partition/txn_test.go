@@ -194,7 +194,7 @@ func (w *txnModel) step() (did string) {
 		w.l, _ = w.reopen(w.st, w.cfg)
 	}
 	if err != nil {
-		w.t.Fatal(did, err)
+		w.t.Fatalf("the step %q failed: %v", did, err)
 	}
 	w.did[did]++
 	return did
@@ -214,7 +214,7 @@ func (w *txnModel) damageIndex() {
 	name := names[w.rng.IntN(len(names))]
 	b, err := w.fs.Bytes(name)
 	if err != nil || len(b) == 0 {
-		w.t.Fatal(name, err)
+		w.t.Fatalf("reading %s returned %d bytes, %v; want an index that is not empty", name, len(b), err)
 	}
 	if w.rng.IntN(2) == 0 {
 		clear(b)

@@ -21,7 +21,7 @@ func (r *rig) newManualLog(cfg logstate.Config) (*Log, logstate.State) {
 	r.wal.sync(-1, nil)
 	st, ok, err := l.Checkpoint(r.wal.Synced())
 	if err != nil || !ok {
-		r.t.Fatal(ok, err)
+		r.t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	if err := l.Checkpointed(); err != nil {
 		r.t.Fatal(err)
@@ -83,10 +83,10 @@ func TestTruncationRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := readValues(t, l); !slices.Equal(v, []string{"0:a-0", "1:a-1", "2:b-0"}) {
-		t.Fatal(v)
+		t.Fatalf("after a rejected truncation and an append, the log has %v, want [0:a-0 1:a-1 2:b-0]", v)
 	}
 	if err := r.truncate(l, 0, nil); err != nil || l.LogEnd() != 0 {
-		t.Fatal(l.LogEnd(), err)
+		t.Fatalf("the second truncation to 0 returned %v, and the log ends at %d; want no error and 0", err, l.LogEnd())
 	}
 }
 
@@ -100,7 +100,7 @@ func TestTruncateBehindARefusedBlock(t *testing.T) {
 	r.wal.sync(-1, nil)
 	send("c") // in flight, so the checkpoint submits the TailBlock frame by itself
 	if _, ok, err := l.Checkpoint(r.wal.Synced()); err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("Checkpoint returned ok %v, %v; want true, nil", ok, err)
 	}
 	r.wal.sync(1, nil)               // c
 	r.wal.sync(1, writer.ErrNoSpace) // the block
@@ -108,14 +108,15 @@ func TestTruncateBehindARefusedBlock(t *testing.T) {
 		t.Fatalf("log end %d, %v", l.LogEnd(), err)
 	}
 	if v := readValues(t, l); !slices.Equal(v, []string{"0:a-0", "1:a-1", "2:b-0", "3:c-0"}) {
-		t.Fatal(v)
+		t.Fatalf("after the rejected truncation, the log has %v, want [0:a-0 1:a-1 2:b-0 3:c-0]", v)
 	}
 	r.wal.sync(-1, nil)
 	if err := r.truncate(l, 3, nil); err != nil {
 		t.Fatal(err)
 	}
 	if v := readValues(t, l); !slices.Equal(v, []string{"0:a-0", "1:a-1", "2:b-0"}) || l.LogEnd() != 3 {
-		t.Fatal(v, l.LogEnd())
+		t.Fatalf("after the truncation to 3, the log has %v and ends at %d; want [0:a-0 1:a-1 2:b-0] and 3",
+			v, l.LogEnd())
 	}
 }
 
@@ -153,7 +154,7 @@ func TestStopDuringACheckpoint(t *testing.T) {
 			again := &rig{t: t, fs: r.fs.Kill(), wal: r.wal, now: r.now, saved: map[string][]byte{}}
 			l, _ = again.reopen(now, logstate.DefaultConfig())
 			if v := readValues(t, l); !slices.Equal(v, []string{"0:v-0", "1:w-0"}) {
-				t.Fatal(v)
+				t.Fatalf("after the replay of the parked frames, the log has %v, want [0:v-0 1:w-0]", v)
 			}
 		})
 	}
@@ -176,7 +177,8 @@ func TestOpenedRefused(t *testing.T) {
 	}
 	r.wal.sync(-1, nil)
 	if st, ok, err := l.Checkpoint(r.wal.Synced()); !ok || err != nil || st.LSN != r.wal.Synced() {
-		t.Fatalf("%+v, %v, %v", st, ok, err)
+		t.Fatalf("once the WAL has space, Checkpoint = %+v, %v, %v; want LSN %d, true, nil",
+			st, ok, err, r.wal.Synced())
 	}
 	l.Append(makeBatch(1, "a", -1, -1, -1, r.now), AppendInfo{}, func(_ Appended, err error) {
 		if err != nil {
@@ -186,7 +188,7 @@ func TestOpenedRefused(t *testing.T) {
 	r.wal.sync(-1, nil)
 	again, _ := r.reopen(logstate.State{}, logstate.DefaultConfig())
 	if v := readValues(t, again); !slices.Equal(v, []string{"0:a-0"}) {
-		t.Fatal(v)
+		t.Fatalf("after a replay without a checkpoint, the log has %v, want [0:a-0]", v)
 	}
 }
 
