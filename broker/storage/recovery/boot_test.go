@@ -33,7 +33,7 @@ func TestBootAfterCrash(t *testing.T) {
 			}
 			if w := n.result.Report.Worst(); w != "notice" && w != "torn" {
 				text, _ := n.result.Report.JSON()
-				t.Fatalf("%s", text)
+				t.Fatalf("mode %v: the worst verdict after the crash is %s, want notice or torn:\n%s", mode, w, text)
 			}
 		}
 		n.produce(n.logs["b-0"], 1, "more-")
@@ -70,7 +70,7 @@ func TestDropAndRecreate(t *testing.T) {
 	n.checkpoint()
 	infos, err := n.fs.ReadDir(root + "/topics")
 	if err != nil || len(infos) != 1 || infos[0].Name() != "t-0" {
-		t.Fatal(infos, err)
+		t.Fatalf("after the checkpoint, topics/ lists %v, %v; want only t-0", infos, err)
 	}
 	if err := n.boot(false); err != nil { // as after kill -9
 		t.Fatal(err)
@@ -95,13 +95,13 @@ func TestCleanStop(t *testing.T) {
 	n.crash(vfstest.None)
 	r, err := Check(CheckOptions{FS: n.fs, Dir: root, DirID: [16]byte{1}})
 	if err != nil || r.Worst() != "notice" || len(r.Partitions) > 0 {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("after a clean stop, Check = %+v, %v; want only notices, and no partition in the report", r, err)
 	}
 	if err := n.boot(false); err != nil {
 		t.Fatal(err)
 	}
 	if n.result.Report.Frames != 0 || !n.result.Report.WAL.Clean {
-		t.Fatalf("%+v", n.result.Report)
+		t.Fatalf("after a clean stop, startup reports %+v, want a clean WAL and no replayed frame", n.result.Report)
 	}
 	if got := n.read(n.logs["a-0"]); !slices.Equal(got, want) {
 		t.Fatalf("%v, want %v", got, want)

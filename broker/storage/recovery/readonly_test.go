@@ -31,7 +31,8 @@ func TestCheckTruncations(t *testing.T) {
 				})
 				if err != nil || len(outcomes) != 1 || outcomes[0].Status != OK {
 					text, _ := report.JSON()
-					t.Fatalf("%v, %+v: %s", err, outcomes, text)
+					t.Fatalf("after the truncations to %v, Check returned %v with the outcomes %+v, want one that is "+
+						"OK:\n%s", tos, err, outcomes, text)
 				}
 				if err := n.boot(false); err != nil {
 					t.Fatal(err)

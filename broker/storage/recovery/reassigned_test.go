@@ -38,7 +38,8 @@ func TestDroppedAndBack(t *testing.T) {
 				}
 				n.checkpoint()
 				if infos, err := n.fs.ReadDir(root + "/topics"); err != nil || len(infos) != 1 {
-					t.Fatalf("%v %v", infos, err)
+					t.Fatalf("listed %v: after the checkpoint, topics/ lists %v, %v; want one directory",
+						listed, infos, err)
 				}
 				n.crash(mode)
 			}

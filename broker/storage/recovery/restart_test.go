@@ -3,7 +3,6 @@ package recovery
 import (
 	"cmp"
 	"flag"
-	"fmt"
 	"os"
 	"runtime"
 	"sync"
@@ -97,7 +96,7 @@ func TestRestart(t *testing.T) {
 		t.Fatalf("%d records, want %d", total, n)
 	}
 	if v := again.Report.Worst(); v != finding.Notice {
-		t.Fatal(fmt.Sprint(v))
+		t.Fatalf("the worst verdict of the restart is %v, want %v", v, finding.Notice)
 	}
 	if err := again.WAL.Close(); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,8 @@ func TestUnlistedPartitionIsReadBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(n.result.Offline) != 1 {
-		t.Fatalf("%+v", n.result.Report)
+		t.Fatalf("after the loss of a batch, %d partitions are offline, want 1; the report is %+v",
+			len(n.result.Offline), n.result.Report)
 	}
 	n.checkpoint()
 	n.crash(vfstest.None)

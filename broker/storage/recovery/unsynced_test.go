@@ -39,7 +39,7 @@ func TestLostPages(t *testing.T) {
 		n.checkpoint()
 		n.crash(vfstest.None)
 		if err := n.boot(false); err != nil {
-			t.Fatalf("%v: %v", how, err)
+			t.Fatalf("fsync fault %v: the startup after the crash failed: %v", how, err)
 		}
 		if got := n.read(n.logs["orders-0"]); !slices.Equal(got, want) {
 			t.Fatalf("%v: after the loss of power %v, acknowledged %v", how, got, want)
