@@ -43,7 +43,9 @@ func BenchmarkVerify(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, err := Verify(vfs.OS, dir, 0, VerifyOptions{Size: -1, Deep: deep, Exact: true},
-					func(f finding.Finding) { b.Fatal(f) }); err != nil {
+					func(f finding.Finding) {
+						b.Fatalf("Verify reports %+v, want no finding", f)
+					}); err != nil {
 					b.Fatal(err)
 				}
 			}

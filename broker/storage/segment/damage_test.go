@@ -33,7 +33,7 @@ func loadDir(t testing.TB, dir string) (*vfstest.Mem, map[string][]byte, []Sum) 
 		all[f.Name()] = b
 		k, base, ok := ParseName(f.Name())
 		if !ok {
-			t.Fatal(f.Name())
+			t.Fatalf("ParseName rejects the file %s in %s", f.Name(), dir)
 		}
 		for from := 0; from < len(b); from += SumSpan {
 			to := min(from+SumSpan, len(b))

@@ -93,7 +93,8 @@ func FuzzSums(f *testing.F) {
 			}
 			again, _, faults := DecodeSums(EncodeSums(sums))
 			if len(again) != len(sums) || len(faults) > 0 {
-				t.Fatal(faults)
+				t.Fatalf("%d encoded entries decode to %d with the faults %v, want all of them and no fault",
+					len(sums), len(again), faults)
 			}
 			_ = LiveSums(sums, func(Kind, int64) int64 { return math.MaxInt64 })
 		})

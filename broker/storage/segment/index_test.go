@@ -201,7 +201,8 @@ func TestOrderOfBatches(t *testing.T) {
 				found = append(found, f)
 			}
 		}); err != nil || len(found) != 1 || found[0].Code != finding.BadOffset || found[0].Length != 110 {
-			t.Errorf("%s: %+v, %v", name, found, err)
+			t.Errorf("%s: Verify found %+v in the log and returned %v; want one BadOffset of 110 bytes",
+				name, found, err)
 		}
 		s, err := Open(mem, "", 0, -1, Options{})
 		if err != nil {

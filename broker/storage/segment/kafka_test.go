@@ -107,9 +107,11 @@ func TestKafkaSegments(t *testing.T) {
 			return
 		}
 		sum, err := Verify(vfs.OS, dir, base, VerifyOptions{Size: -1, Deep: true, Exact: true},
-			func(f finding.Finding) { t.Errorf("%s: %+v", dir, f) })
+			func(f finding.Finding) {
+				t.Errorf("Verify of %s reports %+v, want no finding", dir, f)
+			})
 		if err != nil || sum.Bytes != int64(len(want)) {
-			t.Fatalf("%s: %+v, %v", dir, sum, err)
+			t.Fatalf("Verify of %s = %+v, %v; want %d bytes", dir, sum, err, len(want))
 		}
 		r, err := RebuildIndexes(vfs.OS, dir, base, -1, 0, false)
 		if err != nil || !r.SameIndex || !r.SameTimeIdx || r.NextOffset != sum.NextOffset {

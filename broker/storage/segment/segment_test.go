@@ -288,21 +288,21 @@ func TestAdopt(t *testing.T) {
 	}
 	for _, raw := range all[3:10] {
 		if same, n, err := s.Adopt(raw); err != nil || !same || n != size {
-			t.Fatal(same, n, err)
+			t.Fatalf("Adopt of a batch that the file holds = %v, %d, %v; want true, %d, nil", same, n, err, size)
 		}
 	}
 	other := makeBatch(t, batch.None, 10, 1, 10, 81)
 	if same, n, err := s.Adopt(other); err != nil || same || n >= size {
-		t.Fatal(same, n, err)
+		t.Fatalf("Adopt of a different batch = %v, %d, %v; want false, less than %d, nil", same, n, err, size)
 	}
 	if have, err := s.FileSize(); err != nil || have != 20*size {
-		t.Fatal(have, err)
+		t.Fatalf("after Adopt rejected a batch, FileSize = %d, %v; want the unchanged %d", have, err, 20*size)
 	}
 	if err := s.TruncateFile(); err != nil {
 		t.Fatal(err)
 	}
 	if same, n, err := s.Adopt(all[10]); err != nil || same || n != 0 {
-		t.Fatal(same, n, err)
+		t.Fatalf("after TruncateFile, Adopt of a removed batch = %v, %d, %v; want false, 0, nil", same, n, err)
 	}
 	if err := s.Append(slices.Concat(all[10:]...)); err != nil {
 		t.Fatal(err)

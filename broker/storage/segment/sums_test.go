@@ -19,7 +19,7 @@ func TestSumsDecodePastDamage(t *testing.T) {
 	}
 	good := EncodeSums(sums)
 	if got, end, faults := DecodeSums(good); !slices.Equal(got, sums) || end != 10*SumSize || len(faults) > 0 {
-		t.Fatal(got, end, faults)
+		t.Fatalf("DecodeSums = %v, %d, %v; want %v, %d and no fault", got, end, faults, sums, 10*SumSize)
 	}
 	for i := range good {
 		b := bytes.Clone(good)
@@ -31,7 +31,8 @@ func TestSumsDecodePastDamage(t *testing.T) {
 	}
 	torn := append(bytes.Clone(good), make([]byte, 50)...)
 	if got, end, faults := DecodeSums(torn); len(got) != 10 || end != 10*SumSize || len(faults) != 2 {
-		t.Fatal(len(got), end, faults)
+		t.Fatalf("with a torn end, DecodeSums returned %d entries, end %d and the faults %v; "+
+			"want 10, %d and two faults", len(got), end, faults, 10*SumSize)
 	}
 	newer := Sum{Log, 0, 0, 1, 0}
 	b := newer.append(nil)
@@ -39,7 +40,7 @@ func TestSumsDecodePastDamage(t *testing.T) {
 	b = append(b[:32], 0, 0, 0, 0)
 	putCRC(b)
 	if _, _, faults := DecodeSums(b); len(faults) != 1 || faults[0].Code != finding.BadVersion {
-		t.Error(faults)
+		t.Errorf("an entry of version 2 decodes with the faults %v, want one BadVersion", faults)
 	}
 }
 

@@ -67,7 +67,8 @@ func TestTxnCheck(t *testing.T) {
 		check.ReportDifferences(6, func(f finding.Finding) { found = append(found, f.Evidence) })
 		if (c.want == "" && len(found) > 0) ||
 			(c.want != "" && (len(found) != 1 || !strings.Contains(found[0], c.want))) {
-			t.Errorf("%s: %q", c.name, found)
+			t.Errorf("%s: the check reports %q, want one finding with %q (none if that is empty)",
+				c.name, found, c.want)
 		}
 		if open := check.OpenProducers(6); len(open) != 1 || open[0] != 4 {
 			t.Errorf("open are %v", open)
