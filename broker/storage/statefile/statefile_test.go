@@ -92,7 +92,7 @@ func TestStoreAndLoad(t *testing.T) {
 	}
 	for _, c := range load(t, m).Copies() {
 		if c.State != OK || c.Seq != 5 {
-			t.Fatal(c)
+			t.Fatalf("after four stores, a copy is %+v, want the state %v and sequence number 5", c, OK)
 		}
 	}
 	if f, err := Load(m, "/s", kind, 1, [16]byte{}); err != nil || f.Seq() != 5 {
@@ -149,7 +149,8 @@ func TestDamage(t *testing.T) {
 			f := load(t, m)
 			wantState(t, f, "two", 2)
 			if c := f.Copies()[i]; c.State != tt.state || c.Reason != tt.reason || c.Offset != tt.offset {
-				t.Errorf("%s: %+v", tt.name, c)
+				t.Errorf("%s: copy %d is %+v, want the state %v with the reason %q at offset %d",
+					tt.name, i, c, tt.state, tt.reason, tt.offset)
 			}
 			must(t, f.Repair())
 			wantState(t, load(t, m), "two", 2)
@@ -259,7 +260,7 @@ func TestIOErrors(t *testing.T) {
 	f := load(t, d)
 	wantState(t, f, "one", 1)
 	if c := f.Copies()[0]; c.State != IOError {
-		t.Fatal(c)
+		t.Fatalf("the copy whose reads fail is %+v, want the state %v", c, IOError)
 	}
 	d.Inject(vfstest.Fault{Op: vfstest.OpRead, Match: "/s.1"})
 	_, err := Load(d, "/s", kind, 1, id)
@@ -448,7 +449,7 @@ func FuzzDecode(f *testing.F) {
 		alloc.Bounded(t, len(data), 64<<10, func() { got, body, bad = decode(data, header{kind: kind, version: 1}) })
 		if bad != nil {
 			if bad.offset > int64(len(data)) || bad.reason == "" {
-				t.Fatalf("%+v", bad)
+				t.Fatalf("decode of %d bytes reports %+v, want a reason and an offset within the input", len(data), bad)
 			}
 			return
 		}
