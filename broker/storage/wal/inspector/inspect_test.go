@@ -31,7 +31,7 @@ func BenchmarkInspect(b *testing.B) {
 				inv, err := Inspect(inspectOptions(o), nil)
 				must(b, err)
 				if len(inv.Findings) > 0 {
-					b.Fatal(inv.Findings)
+					b.Fatalf("Inspect of an intact WAL reports %+v, want no finding", inv.Findings)
 				}
 				b.SetBytes(inv.Bytes)
 			}
