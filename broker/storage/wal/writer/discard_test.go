@@ -84,7 +84,8 @@ func TestCheckpointBehindMovedFrames(t *testing.T) {
 	o.FS = m
 	inv, _ := readAll(t, inspectOptions(o))
 	if inv.Worst() != finding.Ambiguous || len(inv.Tail.Frames) != 1 {
-		t.Fatalf("%+v", inv.Findings)
+		t.Fatalf("after a bit flip in the last write group, the findings are %+v and the tail %+v; "+
+			"want an ambiguous tail with one frame", inv.Findings, inv.Tail)
 	}
 	l, err = resume(o, inv, inspector.ResumeOptions{})
 	must(t, err)
@@ -122,7 +123,8 @@ func TestMovedFramesFillTheSegment(t *testing.T) {
 	o.FS = m
 	inv, _ := readAll(t, inspectOptions(o))
 	if inv.Worst() != finding.Ambiguous || len(inv.Tail.Frames) != 2 {
-		t.Fatalf("%+v", inv.Findings)
+		t.Fatalf("after a bit flip in a frame, the findings are %+v and the tail %+v; "+
+			"want an ambiguous tail with two frames", inv.Findings, inv.Tail)
 	}
 	l, err = resume(o, inv, inspector.ResumeOptions{})
 	must(t, err)

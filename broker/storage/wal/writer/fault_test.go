@@ -162,7 +162,7 @@ func TestResumeOnFullDisk(t *testing.T) {
 	inv, _ := readAll(t, inspectOptions(o))
 	l, err = resume(o, inv, inspector.ResumeOptions{})
 	if err != nil {
-		t.Fatalf("%v\n%s", err, left)
+		t.Fatalf("resume the WAL on a full disk: %v; the disk holds:\n%s", err, left)
 	}
 	left.SetLimit(0)
 	appendAll(t, l, testFrame(1, 2, 2000))
