@@ -146,7 +146,10 @@ func (p *Process) AwaitReady(timeout time.Duration) (Ready, error) {
 	case <-p.isReady:
 		return p.ready, nil
 	default:
-		return Ready{}, fmt.Errorf("%s exited before it was ready: %v", p.cmd.Path, p.exitErr)
+		if p.exitErr == nil {
+			return Ready{}, fmt.Errorf("%s exited with code 0 before it was ready", p.cmd.Path)
+		}
+		return Ready{}, fmt.Errorf("%s exited before it was ready: %w", p.cmd.Path, p.exitErr)
 	}
 }
 
