@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"chronik.dev/chronik/test/harness/node"
@@ -202,7 +201,7 @@ func restartClone(_ *program, n *member) error {
 	}
 	if _, err := clone.Start(); err == nil {
 		return errors.Join(fmt.Errorf("a copy of node %d became ready", n.id), clone.Kill())
-	} else if !strings.Contains(err.Error(), "exit status 7") {
+	} else if !hasExitCode(err, exitRefused) {
 		return fmt.Errorf("a copy of node %d was not rejected: %w", n.id, err)
 	}
 	return nil

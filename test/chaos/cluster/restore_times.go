@@ -97,8 +97,7 @@ func (p *program) restoreTime(ctx context.Context, at time.Time) (plan *restore.
 			consent = fmt.Sprint("use --at ", plan.Point)
 		}
 		err := p.withRestoredNode(ctx, flags, func(context.Context, *kadm.Client, []string) error { return nil })
-		if err == nil || !strings.Contains(err.Error(), fmt.Sprint("exit status ", exitRefused)) ||
-			!strings.Contains(err.Error(), consent) {
+		if !hasExitCode(err, exitRefused) || !strings.Contains(err.Error(), consent) {
 			return nil, 0, fmt.Errorf("the restore must ask for %q, but its result is: %v", consent, err)
 		}
 		flags = []string{"--at", fmt.Sprint(plan.Point), "--accept-loss", fmt.Sprint(incomplete)}

@@ -134,7 +134,7 @@ func (t *timeline) insist(doneCode int, args ...string) (err error) {
 	defer cancel()
 	for ok := true; ok; ok = pause(ctx, 200*time.Millisecond) {
 		_, err = t.command(ctx, args...)
-		if exit, ok := errors.AsType[*exec.ExitError](err); err == nil || (ok && exit.ExitCode() == doneCode) {
+		if err == nil || hasExitCode(err, doneCode) {
 			return nil
 		}
 	}
@@ -146,6 +146,12 @@ const (
 	exitRefused  = 7
 	exitNotFound = 12
 )
+
+// hasExitCode reports whether err is that of a process that has exited with code.
+func hasExitCode(err error, code int) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	return ok && exit.ExitCode() == code
+}
 
 // runTopic writes to a topic for a while and then changes it, until ctx ends.
 func (t *timeline) runTopic(ctx context.Context, rng *rand.Rand, topic string) error {
