@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -32,6 +33,8 @@ type situation struct {
 	options                        Options
 	// want is the ID of the key, or "error: " and a part of the message.
 	want string
+	// wantErr replaces want in TestRestrictedSources if the error has a sentinel.
+	wantErr error
 	// botocore is its ID or "error", if that differs.
 	botocore string
 }
@@ -206,13 +209,13 @@ func (s situation) compareWithBotocore(t *testing.T) {
 func TestRestrictedSources(t *testing.T) {
 	inFile := Options{File: "@/.aws/credentials"}
 	for _, s := range []situation{
-		{name: "no instance", want: "error: there are no AWS keys"},
+		{name: "no instance", wantErr: ErrNoKeys},
 		{name: "only the machine", credentials: twoProfiles, env: envKeys + container,
 			options: Options{OnlyMachineRole: true}, want: "CONTAINER"},
 		{name: "only the pod", env: envKeys + pod, options: Options{OnlyMachineRole: true}, want: "POD-by-TOKEN"},
 		{name: "file", credentials: twoProfiles, env: envKeys + pod + " AWS_PROFILE=p", options: inFile, want: "P"},
 		{name: "empty file", env: container, options: inFile, want: "error: needs a section [default]"},
-		{name: "missing file", options: Options{File: "@/none"}, want: "error: no such file"},
+		{name: "missing file", options: Options{File: "@/none"}, wantErr: fs.ErrNotExist},
 		{name: "program in the file", credentials: "[default]\n" + program, options: inFile,
 			want: "error: only static"},
 		{name: "role in the file", credentials: "[default]\n" + keys("A") + role + "R\n", options: inFile,
@@ -226,7 +229,11 @@ func TestRestrictedSources(t *testing.T) {
 				if _ = p.Check(); requests.Load() != 0 {
 					t.Error("the check has sent a request")
 				}
-				expectIdentity(t, p, s.want)
+				if s.wantErr == nil {
+					expectIdentity(t, p, s.want)
+				} else if got, err := p.Retrieve(t.Context()); !errors.Is(err, s.wantErr) {
+					t.Errorf("Retrieve returned the key %q and %v, want %q", got.AccessKeyID, err, s.wantErr)
+				}
 			})
 		})
 	}
@@ -236,7 +243,7 @@ func TestRestrictedSources(t *testing.T) {
 func TestContainerTokenIsNotSentInPlaintextToAnotherHost(t *testing.T) {
 	fakeaws.Isolate(t, "AWS_CONTAINER_CREDENTIALS_FULL_URI=http://keys.invalid/")
 	if err := New(Options{}).Check(); err == nil || !strings.Contains(err.Error(), "must use https") {
-		t.Errorf("got %v", err)
+		t.Errorf("Check with an http URL of another host = %v, want an error that asks for https", err)
 	}
 }
 
