@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"math/big"
 	"net"
@@ -29,17 +30,32 @@ func store(name, password string) config.Store {
 	return config.Store{Location: filepath.Join("testdata", name), Password: password}
 }
 
+func TestStoreThatCannotBeOpened(t *testing.T) {
+	const password = "wrong"
+	for file, want := range map[string]error{
+		"node.p12": ErrPassword, "node.jks": ErrPassword, "missing": fs.ErrNotExist,
+	} {
+		_, err := LoadIdentity(store(file, password), "")
+		// An error about the password of the key matches ErrPassword too.
+		if !errors.Is(err, want) || errors.As(err, new(keyPasswordError)) {
+			t.Errorf("LoadIdentity(%s) returned %v, want %q about the store", file, err, want)
+			continue
+		}
+		if !strings.Contains(err.Error(), file) || strings.Contains(err.Error(), password) {
+			t.Errorf("LoadIdentity(%s) returned %q, want it to name the file and not the password", file, err)
+		}
+	}
+}
+
 func TestFormats(t *testing.T) {
 	for _, c := range []struct{ file, password, key, want string }{
 		{"node.p12", "changeit", "", ""}, {"node.jks", "changeit", "other1", ""}, {"node.pem", "", "", ""},
 		{"encrypted.pem", "", "changeit", ""},
 		{"pbe-sha1-3des.pem", "", "changeit", ""}, {"pbe-sha1-3des.pem", "", "wrong", "ssl.key.password"},
 		{"pbe-md5-des.pem", "", "changeit", ""}, {"pbe-sha1-rc4.pem", "", "changeit", "unsupported algorithm"},
-		{"node.p12", "wrong", "", "cannot be opened"}, {"node.jks", "wrong", "", "cannot be opened"},
 		{"node.jks", "changeit", "", "ssl.key.password or, if that is unset,"},
 		{"encrypted.pem", "", "wrong", "ssl.key.password"}, {"ca.pem", "", "", "no private key"},
 		{"ca.jks", "changeit", "", "no private key"},
-		{"missing", "", "", "no such file"},
 	} {
 		pair, err := LoadIdentity(store(c.file, c.password), c.key)
 		switch {
@@ -49,7 +65,7 @@ func TestFormats(t *testing.T) {
 				t.Errorf("%s: %v, want %q", c.file, err, c.want)
 			}
 		case err != nil:
-			t.Errorf("%s: %v", c.file, err)
+			t.Errorf("LoadIdentity(%s) returned %v, want no error", c.file, err)
 		default:
 			leaf, err := x509.ParseCertificate(pair.Certificate[0])
 			if err != nil || subjectOf(leaf) != subject {
@@ -61,7 +77,7 @@ func TestFormats(t *testing.T) {
 		password := map[bool]string{true: "", false: "changeit"}[file == "ca.pem"]
 		//lint:ignore SA1019 it is not the system's pool
 		if pool, err := LoadAuthorities(store(file, password)); err != nil || len(pool.Subjects()) != 1 {
-			t.Errorf("%s: %v", file, err)
+			t.Errorf("LoadAuthorities(%s) returned %v, want no error and a pool with one certificate", file, err)
 		}
 	}
 	// Java reads a JKS trust store without its password, and certificates with a negative serial number.
@@ -111,7 +127,7 @@ func TestRules(t *testing.T) {
 	}
 	for _, bad := range []string{"RULE:a", "DEFAUL", "RULE:^(/$1/"} {
 		if _, err := parseRules(bad); err == nil || !strings.Contains(err.Error(), "ssl.principal.mapping.rules") {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("parseRules(%q) returned %v, want an error that names ssl.principal.mapping.rules", bad, err)
 		}
 	}
 	if got := convertReplacement(`$1@$4\$$12`, 1); got != "${1}@$$4$$${1}2" {
