@@ -25,14 +25,14 @@ func TestPEM(t *testing.T) {
 	} {
 		got, err := NormalizePEM([]byte(saved))
 		if err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: NormalizePEM returned %v, want no error", name, err)
 			continue
 		}
 		a, rest := pem.Decode(got)
 		b, _ := pem.Decode(rest)
 		if a == nil || b == nil || a.Type != first.Type || !bytes.Equal(a.Bytes, first.Bytes) ||
 			b.Type != second.Type || !bytes.Equal(b.Bytes, second.Bytes) {
-			t.Errorf("%s: %v, %v", name, a, b)
+			t.Errorf("%s: the normalized blocks are %v and %v, want %v and %v", name, a, b, first, second)
 		}
 	}
 	between := strings.Index(text, "-----BEGIN PRIVATE")

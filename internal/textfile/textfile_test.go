@@ -3,6 +3,7 @@ package textfile
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -29,7 +30,7 @@ func TestDecode(t *testing.T) {
 	} {
 		for _, r := range []io.Reader{bytes.NewReader(in), iotest.OneByteReader(bytes.NewReader(in))} {
 			if got, err := io.ReadAll(Decode(r)); err != nil || string(got) != text {
-				t.Errorf("%s: %q, %v", name, got, err)
+				t.Errorf("%s: reading through Decode gives %q, %v; want %q", name, got, err, text)
 			}
 		}
 	}
@@ -37,12 +38,14 @@ func TestDecode(t *testing.T) {
 		"": "", "\xef": "\xef", "\xff\xff": "\xff\xff", "\xfcber": "\xfcber", BOM: "",
 	} {
 		if got, err := DecodeAll([]byte(in)); err != nil || string(got) != want {
-			t.Errorf("%q: %q, %v", in, got, err)
+			t.Errorf("DecodeAll(%q) = %q, %v; want %q", in, got, err, want)
 		}
 	}
+	if got, err := DecodeAll([]byte("\xff\xfe\x00\x00a\x00\x00\x00")); !errors.Is(err, errUTF32) {
+		t.Errorf("DecodeAll of UTF-32 = %q, %v; want %q", got, err, errUTF32)
+	}
 	for in, want := range map[string]string{
-		"\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32", "\xff\xfea\x00b": "byte 4, at the end", "\xff\xfe\x3d\xd8": "byte 2",
-		"\xff\xfea\x00\x3d\xd8b\x00": "byte 4",
+		"\xff\xfea\x00b": "byte 4, at the end", "\xff\xfe\x3d\xd8": "byte 2", "\xff\xfea\x00\x3d\xd8b\x00": "byte 4",
 	} {
 		if got, err := DecodeAll([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %q, %v; want %q", in, got, err, want)
@@ -56,7 +59,7 @@ func TestTyping(t *testing.T) {
 	go func() { _, _ = w.Write([]byte("a")) }() // and nothing more
 	p := make([]byte, 10)
 	if n, err := StripCarriageReturns(Decode(r)).Read(p); err != nil || string(p[:n]) != "a" {
-		t.Errorf("%q, %v", p[:n], err)
+		t.Errorf("reading from a pipe that stays open gives %q, %v; want \"a\"", p[:n], err)
 	}
 }
 
@@ -87,7 +90,7 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	if err := CheckUTF8([]byte("a\nb\xff")); err == nil || err.(*EncodingError).Line != 2 {
-		t.Errorf("%v", err)
+		t.Errorf("CheckUTF8 returned %v, want an EncodingError in line 2", err)
 	}
 }
 
