@@ -82,6 +82,6 @@ func TestConditionIsShownOnce(t *testing.T) {
 	}
 	status, warnings, _ := strings.Cut(text.String(), "\n\n")
 	if warnings != "warning: node 1: it lags\n  next: look at it\n" || strings.Contains(status, " it") {
-		t.Errorf("got:\n%s", &text)
+		t.Errorf("the report is\n%s\nwant the problem and its step once, as a warning after the status", &text)
 	}
 }

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"cmp"
+	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,14 +20,18 @@ func TestUnitRestrictions(t *testing.T) {
 	const lowPort, otherDir = "listeners=PLAINTEXT://:443", "log.dirs=/data/chronik"
 	for _, c := range []struct {
 		setting, dropIn, want string
+		wantErr               error
 		firstFreePort         int
 	}{
 		{},
-		{setting: lowPort, want: "may not listen on :443"},
+		{setting: lowPort, wantErr: errPrivilegedPort, want: ":443"},
 		{setting: lowPort, firstFreePort: 443},
 		{setting: lowPort, dropIn: "AmbientCapabilities = CAP_CHOWN cap_net_bind_service"},
-		{setting: lowPort, dropIn: "#AmbientCapabilities=CAP_NET_BIND_SERVICE", want: "may not listen"},
-		{setting: lowPort, dropIn: "AmbientCapabilities=CAP_NET_BIND_SERVICE\nAmbientCapabilities=", want: "may not"},
+		{setting: lowPort, dropIn: "#AmbientCapabilities=CAP_NET_BIND_SERVICE", wantErr: errPrivilegedPort},
+		{
+			setting: lowPort, dropIn: "AmbientCapabilities=CAP_NET_BIND_SERVICE\nAmbientCapabilities=",
+			wantErr: errPrivilegedPort,
+		},
 		{setting: otherDir, want: "ReadWritePaths=/data/chronik"},
 		{setting: otherDir, dropIn: "ReadWritePaths=/data/chronik2", want: "ReadWritePaths=/data/chronik"},
 		{setting: otherDir, dropIn: "ReadWritePaths=/backup \\\n  -/data/"},
@@ -52,12 +57,19 @@ func TestUnitRestrictions(t *testing.T) {
 		}
 		var check startupCheck
 		check.checkUnit(readUnit(fsys), settings.Config, cmp.Or(c.firstFreePort, 1024))
-		got := ""
+		var got error
 		for _, o := range check.Obstacles {
-			got += o.Err.Error()
+			got = errors.Join(got, o.Err)
 		}
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %q", c, got)
+		if c.wantErr != nil && !errors.Is(got, c.wantErr) {
+			t.Errorf("with %s and the drop-in %q, checkUnit reports %v, want %q", c.setting, c.dropIn, got, c.wantErr)
+		}
+		if c.want != "" && (got == nil || !strings.Contains(got.Error(), c.want)) {
+			t.Errorf("with %s and the drop-in %q, checkUnit reports %v, want %q in it",
+				c.setting, c.dropIn, got, c.want)
+		}
+		if c.wantErr == nil && c.want == "" && got != nil {
+			t.Errorf("with %s and the drop-in %q, checkUnit reports %v, want no obstacle", c.setting, c.dropIn, got)
 		}
 	}
 }
