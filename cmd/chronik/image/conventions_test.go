@@ -119,7 +119,7 @@ func TestUsersOfBitnami(t *testing.T) {
 		"KAFKA_MOUNTED_CONF_DIR="+filepath.Dir(mounted))
 	clients, _ := translateClientUsers()
 	if scram, err := translateBrokerUser(clients); err != nil || len(scram) > 0 {
-		t.Fatal(scram, err)
+		t.Fatalf("translateBrokerUser returned %v, %v; want no SCRAM users and no error", scram, err)
 	}
 	cfg := loadVariables(t)
 	for listener, want := range map[string]map[string]string{
@@ -209,7 +209,7 @@ func TestZooKeeperUserBeforeStart(t *testing.T) {
 		args := strings.Fields("--zookeeper z:2181 --alter --add-config SCRAM-SHA-512=[password=p] --user " + name)
 		tools["kafka-configs"].run(Process{Args: args, Out: &out, Err: &out}, "kafka-configs")
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("%s: %s", name, &out)
+			t.Errorf("kafka-configs for the user %s printed %q, want %q in it", name, &out, want)
 		}
 	}
 	expect("a", "bootstraps a cluster")

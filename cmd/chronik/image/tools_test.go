@@ -32,10 +32,10 @@ func TestTranslations(t *testing.T) {
 			"kafka-topics --create --topic a --if-not-exists --partitions=3 --replication-factor 1 --config x=y,z",
 			"topic create --partitions=3 --replication-factor=1 --set=x=y,z --if-not-exists -- a",
 		},
-		{"kafka-topics --delete", "this call is not supported"},
+		{"kafka-topics --delete", errNotTranslated.Error()},
 		{"kafka-topics --delete --topic a --config x=y", "--config is not supported here"},
 		{"kafka-topics --create --delete --topic a", "--delete is not supported here"},
-		{"kafka-configs --alter --user a --client b --add-config x=1", "this call is not supported"},
+		{"kafka-configs --alter --user a --client b --add-config x=1", errNotTranslated.Error()},
 		{"kafka-consumer-groups --reset-offsets --group g --to-earliest --to-latest", "--to-latest is not supported here"},
 		{"kafka-console-producer --topic a --property parse.headers=true", "the property parse.headers is not supported"},
 		{"kafka-storage format --ignore-formatted -t id -c file", ""},
@@ -50,7 +50,7 @@ func TestTranslations(t *testing.T) {
 			got = err.Error()
 		}
 		if got != c[1] {
-			t.Errorf("%s: got %s", c[0], got)
+			t.Errorf("%s is translated to %q, want %q", c[0], got, c[1])
 		}
 	}
 }
