@@ -126,7 +126,7 @@ func TestWhileRecovering(t *testing.T) {
 		"/readyz", "/admin/v1/report", "/admin/v1/topics", "/admin/v1/groups", "/admin/v1/partitions", "/admin/v1/raft",
 	} {
 		if code, body := get(path); code != 503 || !strings.Contains(body, "recovered") {
-			t.Errorf("%s: %d %q", path, code, body)
+			t.Errorf("GET %s during recovery = %d %q, want 503 and a body with \"recovered\"", path, code, body)
 		}
 	}
 	for path, want := range map[string]string{
@@ -136,7 +136,7 @@ func TestWhileRecovering(t *testing.T) {
 		"/admin/v1/history":   `"data":[]`,
 	} {
 		if code, body := get(path); code != 200 || !strings.Contains(body, want) {
-			t.Errorf("%s: %d %s", path, code, body)
+			t.Errorf("GET %s during recovery = %d %s, want 200 and a body with %s", path, code, body, want)
 		}
 	}
 	if code, body := get("/metrics"); code != 200 || !strings.Contains(body, "chronik_node_ready 0\n") ||
@@ -175,7 +175,7 @@ func TestMetrics(t *testing.T) {
 	s.Attach(&fakeNode{health: stats.Health{Live: true, Ready: true}, traffic: traffic})
 	code, body := get("/metrics")
 	if code != 200 {
-		t.Fatalf("%d %s", code, body)
+		t.Fatalf("GET /metrics = %d %s, want 200", code, body)
 	}
 	for _, line := range []string{
 		`chronik_build_info{version="v1"} 1`,
@@ -254,7 +254,8 @@ func TestJSON(t *testing.T) {
 		}
 		if err := json.Unmarshal([]byte(body), &e); err != nil || code != 200 || e.Kind != kind || e.Version != 1 ||
 			len(e.Data) < 3 {
-			t.Errorf("%s: %d %s (%v)", path, code, body, err)
+			t.Errorf("GET %s = %d %s (decoding: %v), want 200 and a document of kind %s, version 1, with data",
+				path, code, body, err, kind)
 		}
 	}
 	if _, body := get("/admin/v1/partitions"); !strings.Contains(body,

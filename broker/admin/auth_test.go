@@ -77,7 +77,7 @@ func TestToken(t *testing.T) {
 	write("secret1\n", 0o600)
 	token, err := ReadToken(path, logger)
 	if err != nil || logged.Len() > 0 {
-		t.Fatal(err, logged.String())
+		t.Fatalf("ReadToken of a valid file returned %v and logged %q, want no error and no log", err, logged.String())
 	}
 	s := New(Options{Token: token})
 	s.Attach(&fakeNode{health: stats.Health{Live: true, Ready: true, Unserved: []string{"orders-0 is stopped"}}})

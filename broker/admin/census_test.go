@@ -72,7 +72,7 @@ func TestShortHistoryShowsNoStandstill(t *testing.T) {
 	for kind, want := range map[lag.Kind]bool{lag.Unknown: false, lag.Rebalancing: true} {
 		row := adminv1.GroupRow{Trend: adminv1.Stalled, Cause: &lag.Cause{Kind: kind}}
 		if got := adminv1.GroupProgress([]adminv1.GroupRow{row})[0].Stalled; got != want {
-			t.Errorf("%s: got %t", kind, got)
+			t.Errorf("with the cause %s, GroupProgress reports Stalled = %t, want %t", kind, got, want)
 		}
 	}
 }

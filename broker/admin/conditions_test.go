@@ -31,7 +31,7 @@ func TestReadyzConditions(t *testing.T) {
 		line := string(kind) + ": text; next: step\n"
 		for _, path := range []string{"/readyz", "/readyz?strict=false"} {
 			if code, body := get(path); code != 200 || body != "ok\n"+line {
-				t.Errorf("%s: %d %q", path, code, body)
+				t.Errorf("GET %s with the problem %s = %d %q, want 200 %q", path, kind, code, body, "ok\n"+line)
 			}
 		}
 		for _, path := range []string{"/readyz?strict", "/readyz?strict=1"} {

@@ -50,7 +50,9 @@ lag_unknown_partitions{group="g",topic="b"} 1
 	row := s.groupHistory.Rows(time.Now(), groups)[0]
 	if row.Unknown != 1 || row.LagSeconds != nil || row.ExpirySeconds != nil ||
 		row.Trend != adminv1.TrendUnknown || row.Cause.Kind != lag.NoLeader {
-		t.Errorf("%+v", row)
+		t.Errorf("the group's row is %+v with the cause %+v, "+
+			"want 1 unknown partition, no lag or expiry in seconds, an unknown trend and the cause %s",
+			row, row.Cause, lag.NoLeader)
 	}
 }
 
@@ -79,7 +81,8 @@ func TestTrendAndCause(t *testing.T) {
 			kind = row.Cause.Kind
 		}
 		if row.Trend != c.trend || kind != c.kind {
-			t.Errorf("%s: %s, %q", c.name, row.Trend, kind)
+			t.Errorf("%s: AddTrend set the trend %s and the cause %q, want %s and %q",
+				c.name, row.Trend, kind, c.trend, c.kind)
 		}
 		if row.AddTrend(history[1], history[:1]); row.Trend == adminv1.KeepingUp {
 			t.Errorf("%s: keeps up after 10 s, at %v records/s", c.name, *row.Consumed)

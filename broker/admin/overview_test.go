@@ -115,7 +115,7 @@ func TestDamageComesFirst(t *testing.T) {
 		Next: condition.RecoverCommand, Node: &o.Node.NodeID, Partition: "a-0",
 	}
 	if len(got) != 2 || !reflect.DeepEqual(got[0], want) || got[1].Kind != condition.PartitionsOffline {
-		t.Errorf("%+v", got)
+		t.Errorf("diagnose returned %+v, want %+v and then %s", got, want, condition.PartitionsOffline)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestFailedCoordinatorIsOneProblem(t *testing.T) {
 		o.Health.Reasons = []string{"__consumer_offsets-0 cannot be loaded"}
 	})
 	if got := diagnose(o, nil); len(got) != 1 || got[0].Kind != condition.CoordinatorFailed {
-		t.Errorf("%+v", got)
+		t.Errorf("diagnose returned %+v, want only %s", got, condition.CoordinatorFailed)
 	}
 }
 
@@ -143,11 +143,12 @@ func TestTrend(t *testing.T) {
 	} {
 		g := adminv1.GroupRow{Lag: c.lag, Consumed: &c.consumed, Produced: &c.arrived}
 		if got := g.LagTrend(); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("LagTrend with lag %d, %v consumed and %v produced = %s, want %s",
+				c.lag, c.consumed, c.arrived, got, c.want)
 		}
 	}
 	if got := (&adminv1.GroupRow{Lag: 1}).LagTrend(); got != adminv1.TrendUnknown {
-		t.Error(got)
+		t.Errorf("LagTrend without rates = %s, want %s", got, adminv1.TrendUnknown)
 	}
 }
 
@@ -238,7 +239,7 @@ func TestMarks(t *testing.T) {
 	}
 	m.record(at, map[string][4]uint64{"t": {10, 100}})
 	if r, ok := m.rate(at.Add(5*time.Second), "t", [4]uint64{20, 200}); !ok || r != [4]float64{2, 20} {
-		t.Errorf("%v %v", r, ok)
+		t.Errorf("5 s after the baseline, rate = %v, %v; want [2 20 0 0], true", r, ok)
 	}
 	m.record(at.Add(10*time.Second), map[string][4]uint64{"t": {20, 200}})
 	if r, ok := m.rate(at.Add(20*time.Second), "t", [4]uint64{50, 100}); !ok || r != [4]float64{2, 0} {
