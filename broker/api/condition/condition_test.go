@@ -33,7 +33,7 @@ func TestDuplicateAddresses(t *testing.T) {
 	got := DuplicateAddresses(map[string][]int32{"a:1": {3, 1, 2}, "b:1": {4}, "c:1": {5, 5}})
 	want := "nodes 1, 2 and 3 advertise the same address, a:1, so clients cannot reach each of them"
 	if len(got) != 1 || got[0].Text != want {
-		t.Errorf("%+v", got)
+		t.Errorf("DuplicateAddresses returned %+v, want one problem with the text %q", got, want)
 	}
 }
 
@@ -49,6 +49,6 @@ func TestAbridge(t *testing.T) {
 	got := Abridge(all, 2)
 	if len(got) != 4 || got[0].Kind != NoQuorum || got[2].Text != "t1" || got[3].Count != 3 ||
 		!slices.Equal(got[3].Topics, []string{"t2", "t3", "t4"}) {
-		t.Errorf("%+v", got)
+		t.Errorf("Abridge(all, 2) = %+v, want %s, t0, t1, and one problem that counts t2, t3 and t4", got, NoQuorum)
 	}
 }

@@ -56,7 +56,8 @@ func TestStalledReassignments(t *testing.T) {
 		got := findStalledReassignments(image, presence, func(string) int { return 2 })
 		if (c.want == "") != (len(got) == 0) || (len(got) > 0 && (!strings.HasSuffix(got[0].Text, c.want) ||
 			!strings.HasSuffix(got[0].Next.String(), "chronik partition reassign cancel t-0"))) {
-			t.Errorf("%+v: %+v", c, got)
+			t.Errorf("case %+v: findStalledReassignments returned %+v, "+
+				"want the reason %q (none if empty) and the step that cancels t-0", c, got, c.want)
 		}
 	}
 }
@@ -106,7 +107,7 @@ func TestDuplicateListeners(t *testing.T) {
 			Brokers: map[int32]*metadata.Broker{1: {Listeners: c.first}, 2: {Listeners: c.second, Fenced: c.fenced}},
 		}
 		if got := findDuplicateAddresses(image, "admin"); len(got) != c.want {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: findDuplicateAddresses returned %+v, want %d problems", name, got, c.want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestStepsCrossTheWire(t *testing.T) {
 	}
 	for _, got := range []advice.Step{node.Clock.Next, node.Conditions[0].Next, link.Next} {
 		if !got.In(scope).Equal(step.In(scope)) {
-			t.Errorf("got %q", got.In(scope))
+			t.Errorf("after encoding and decoding, the step is %q, want %q", got.In(scope), step.In(scope))
 		}
 	}
 }
@@ -43,6 +43,6 @@ func TestMirrorProblemOfAnEarlierRelease(t *testing.T) {
 		t.Errorf("next: %s", got)
 	}
 	if again, err := json.Marshal(p); err != nil || string(again) != sent {
-		t.Errorf("got %s, %v", again, err)
+		t.Errorf("encoding the problem again gives %s, %v; want %s", again, err, sent)
 	}
 }
