@@ -34,7 +34,7 @@ func TestPlaceholders(t *testing.T) {
 		{"a-1", "node.id={ordinal-1}", "is not a placeholder"},
 	} {
 		if _, err := load(test[0], test[1]); err == nil || !strings.Contains(err.Error(), test[2]) {
-			t.Errorf("%q: %v", test, err)
+			t.Errorf("loading %q on the host %s returned %v, want an error with %q", test[1], test[0], err, test[2])
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestAdvertisedWithoutHost(t *testing.T) {
 	c, err := load("", "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://:19092")
 	must(t, err)
 	if got := c.Advertised(c.Listeners(), "box")[0].String(); got != "PLAINTEXT://box:19092" {
-		t.Error(got)
+		t.Errorf("the advertised listener is %s, want PLAINTEXT://box:19092", got)
 	}
 }
 
@@ -57,7 +57,8 @@ func TestVendorKeys(t *testing.T) {
 		c, err := load("", key+"=1")
 		if (err == nil) != ignored || (ignored && !slices.Equal(c.Warnings(),
 			[]string{"f: ignored settings that chronik does not use: " + key})) {
-			t.Errorf("%s: %v, %q", key, err, c.Warnings())
+			t.Errorf("loading %s returned %v and the warnings %q; want it ignored with a warning, not rejected: %t",
+				key, err, c.Warnings(), ignored)
 		}
 	}
 }
@@ -73,14 +74,14 @@ func TestJAASSpacing(t *testing.T) {
 		must(t, err)
 		users := c.Security("SASL_PLAINTEXT").Mechanisms[0].Users
 		if !maps.Equal(users, map[string]string{"a": "x=", "b": "y"}) {
-			t.Errorf("%s: %q", options, users)
+			t.Errorf("the JAAS options %s give the users %q, want a with \"x=\" and b with \"y\"", options, users)
 		}
 	}
 	c, err := load("", plainListener+`user_a="" user_b="//y";`)
 	must(t, err)
 	users := c.Security("SASL_PLAINTEXT").Mechanisms[0].Users
 	if !maps.Equal(users, map[string]string{"a": "", "b": "//y"}) {
-		t.Errorf("%q", users)
+		t.Errorf("the users are %q, want a with an empty password and b with \"//y\"", users)
 	}
 }
 
@@ -117,12 +118,14 @@ func TestKafkasKeys(t *testing.T) {
 			continue
 		}
 		if c, _ := load("", name+"=1"); len(c.accessWarnings()) > 0 {
-			t.Error(c.accessWarnings())
+			t.Errorf("setting %s causes the access warnings %q, want none", name, c.accessWarnings())
 		}
 		k := IneffectiveKey(name)
 		if (k != nil) != (isDynamic && name != "config.providers") ||
 			(k != nil && !strings.EqualFold(k.Type.String(), fields[1])) {
-			t.Errorf("%s: %+v", line, k)
+			t.Errorf("IneffectiveKey(%q) = %+v, "+
+				"want a key of type %s if it is dynamic in Kafka (%t) and not config.providers, otherwise nil",
+				name, k, fields[1], isDynamic)
 		}
 	}
 }
@@ -154,6 +157,8 @@ func TestAlterKafkaOnlyKeys(t *testing.T) {
 		BrokerEntries()
 	e := entries[slices.IndexFunc(entries, func(e Entry) bool { return e.Name == "num.io.threads" })]
 	if *e.Value != "2" || e.Source != DynamicBroker || len(e.Synonyms) != 2 || !strings.HasPrefix(e.Doc, NoEffect) {
-		t.Errorf("%+v", e)
+		t.Errorf("the entry of num.io.threads is %+v with the value %q, "+
+			"want \"2\" from the dynamic broker settings, 2 synonyms and a description that begins with %q",
+			e, *e.Value, NoEffect)
 	}
 }

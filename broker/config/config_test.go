@@ -122,7 +122,7 @@ func TestAdvertised(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	if got := (Endpoint{"A", "::1", 5}).String(); got != "A://[::1]:5" {
-		t.Error(got)
+		t.Errorf("an IPv6 endpoint is printed as %s, want A://[::1]:5", got)
 	}
 }
 
@@ -149,8 +149,9 @@ func TestClusterKeys(t *testing.T) {
 	}
 	if c.AdvertisedPeerListener() != "a:9192" || c.Rack() != "r1" || c.OffsetsTopicReplicationFactor() != 2 ||
 		c.AutoLeaderRebalance() {
-		t.Errorf("%q %q %d %v", c.AdvertisedPeerListener(), c.Rack(), c.OffsetsTopicReplicationFactor(),
-			c.AutoLeaderRebalance())
+		t.Errorf("the advertised peer listener, rack, offsets replication factor and automatic rebalance are %q, %q, "+
+			"%d, %v; want \"a:9192\", \"r1\", 2, false",
+			c.AdvertisedPeerListener(), c.Rack(), c.OffsetsTopicReplicationFactor(), c.AutoLeaderRebalance())
 	}
 }
 
@@ -210,21 +211,24 @@ func TestDynamic(t *testing.T) {
 	}
 	d := c.WithDynamic(map[string]string{"min.insync.replicas": "2"}, map[string]string{"message.max.bytes": "5"})
 	if d.Topic(nil).MinInsyncReplicas != 2 || d.MessageMaxBytes() != 5 || len(d.ClusterEntries()) != 1 {
-		t.Errorf("%+v", d.ClusterEntries())
+		t.Errorf("with dynamic settings, min.insync.replicas is %d, message.max.bytes is %d and the cluster has the "+
+			"entries %+v; want 2, 5 and one entry",
+			d.Topic(nil).MinInsyncReplicas, d.MessageMaxBytes(), d.ClusterEntries())
 	}
 	for _, e := range d.BrokerEntries() {
 		switch e.Name {
 		case "message.max.bytes":
 			if *e.Value != "5" || e.Source != DynamicBroker || e.ReadOnly || len(e.Synonyms) != 2 {
-				t.Errorf("%+v", e)
+				t.Errorf("the entry is %+v with the value %q, want a writable, dynamic \"5\" with 2 synonyms",
+					e, *e.Value)
 			}
 		case "log.retention.hours":
 			if *e.Value != "2" || e.Source != StaticBroker || !e.ReadOnly {
-				t.Errorf("%+v", e)
+				t.Errorf("the entry is %+v with the value %q, want a read-only, static \"2\"", e, *e.Value)
 			}
 		case "log.retention.ms":
 			if e.Value != nil || e.Source != DefaultConfig {
-				t.Errorf("%+v", e)
+				t.Errorf("the entry is %+v, want the default without a value", e)
 			}
 		}
 	}

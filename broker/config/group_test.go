@@ -46,7 +46,7 @@ func TestGroup(t *testing.T) {
 				t.Errorf("%s: a broker key was accepted", pair)
 			}
 		case want == "" && (err != nil || !maps.Equal(sets, map[string]string{key: value})):
-			t.Errorf("%s: %v, %v", pair, sets, err)
+			t.Errorf("AlterGroup(%s) = %v, %v; want exactly that setting", pair, sets, err)
 		case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
 			t.Errorf("%s: %v, want %q", pair, err, want)
 		}

@@ -10,7 +10,8 @@ func TestPastedJAASSection(t *testing.T) {
 	for _, begin := range []string{"KafkaServer { ", "KafkaServer{", "KafkaServer\n{\n", "KafkaServer {"} {
 		_, err := plainUsers(begin + entry + "\n};")
 		if err == nil || !strings.Contains(err.Error(), "between the braces") {
-			t.Errorf("%q: %v", begin, err)
+			t.Errorf("a section that begins with %q gives %v, want the advice to use the text between the braces",
+				begin, err)
 		}
 	}
 	if users, err := plainUsers(entry); err != nil || users["a"] != "{b}" {

@@ -15,7 +15,7 @@ func TestValuesOfKafkaDoNotPreventStartup(t *testing.T) {
 			t.Errorf("%s: a file may have a value that is no number", key)
 		}
 		if err := c.Set(key, "-2", File, "file:1"); err != nil {
-			t.Errorf("%s: %v", key, err)
+			t.Errorf("setting %s=-2 in a file returned %v, want no error", key, err)
 		}
 		if want == "" {
 			want = brokerKeys[key].Default

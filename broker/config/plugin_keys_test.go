@@ -11,7 +11,7 @@ func TestOnlyUnrelatedKeysBelongToPlugins(t *testing.T) {
 		"ssl.unknown": false, "create.topic.policy.class.name": false,
 	} {
 		if err := RejectPluginKeys([]Op{{key, SetValue, &value}}); (err != nil) != isPlugin {
-			t.Errorf("%s: %v", key, err)
+			t.Errorf("RejectPluginKeys(%s) = %v, want an error: %t", key, err, isPlugin)
 		}
 	}
 }

@@ -36,18 +36,21 @@ func TestSecurity(t *testing.T) {
 	s := c.Security("SASL_SSL")
 	if !s.SASL || s.TLS == nil || s.TLS.Key.Location != "/etc/kafka/node.p12" || s.TLS.ClientAuth != "none" ||
 		s.MaxReceive != 512<<10 || len(s.Mechanisms) != 3 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("the listener SASL_SSL has %+v with TLS %+v, want SASL with 3 mechanisms, "+
+			"the key store /etc/kafka/node.p12, no client authentication and a receive limit of 512 KiB", s, s.TLS)
 	}
 	if users := s.Mechanisms[1].Users; len(users) != 2 || users["admin"] != "ad min" || users["bob"] != `b"#;b` {
 		t.Errorf("users of PLAIN: %q", users)
 	}
 	if m := s.Mechanisms[2]; m.MaxReauth != time.Minute || m.OAuth.KeysURL != "https://login.example/keys" ||
 		m.OAuth.Skew != 30*time.Second || s.Mechanisms[0].MaxReauth != 0 {
-		t.Errorf("%+v", s.Mechanisms)
+		t.Errorf("the mechanisms are %+v, want reauthentication after 1m for the third but none for the first, "+
+			"and the keys at https://login.example/keys with a skew of 30s", s.Mechanisms)
 	}
 	if s := c.Security("INTERNAL"); s.SASL || s.TLS.Key.Location != "/etc/kafka/internal.p12" ||
 		s.TLS.Key.Password != "changeit" || s.TLS.ClientAuth != "required" {
-		t.Errorf("%+v", s)
+		t.Errorf("the listener INTERNAL has %+v with TLS %+v, want no SASL, the key store /etc/kafka/internal.p12 "+
+			"with the password changeit, and required client authentication", s, s.TLS)
 	}
 	if want := []string{"User:admin", "User:CN=node,O=example"}; !c.ACLsEnabled() ||
 		!slices.Equal(c.SuperUsers(), want) {
@@ -145,6 +148,6 @@ func TestNoSuchListener(t *testing.T) {
 		"listener.name.external.ssl.client.auth=none\nlistener.name.admin.ssl.client.auth=none\n")))
 	if warnings := strings.Join(c.Warnings(),
 		"\n"); warnings != "f: ignored settings that chronik does not use: listener.name.extrenal.ssl.client.auth" {
-		t.Errorf("%q", warnings)
+		t.Errorf("the warnings are %q, want one, about the setting of the misspelled listener alone", warnings)
 	}
 }

@@ -15,14 +15,15 @@ func TestBrokenPEMIsNotPrinted(t *testing.T) {
 		err := New().LoadProperties("f", []byte("node.id=1\nssl.keystore.key="+text+"\n"))
 		if err == nil || strings.Contains(err.Error(), "SECRET") || !strings.Contains(err.Error(), "PEM") ||
 			strings.HasPrefix(err.Error(), "f:1") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: LoadProperties returned %v, "+
+				"want an error that mentions PEM, does not blame line 1 and does not print the key", name, err)
 		}
 	}
 	// The advice of the error leads to the original text.
 	c := New()
 	err := c.LoadProperties("f", []byte("ssl.keystore.key="+begin+"\\n\\\nSECRET\\n\\\n"+end+"\n"))
 	if got := c.text("ssl.keystore.key"); err != nil || got != begin+"\nSECRET\n"+end {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("a key with escaped line ends is loaded as %q, %v; want the original three lines", got, err)
 	}
 }
 

@@ -28,7 +28,8 @@ func TestVotersBecomePeers(t *testing.T) {
 		err := c.Validate()
 		got := fmt.Sprintf("%v %s %s", c.Peers(), c.PeerListener(), c.AdvertisedPeerListener())
 		if (err == nil && got != want) || (err != nil && !strings.Contains(err.Error(), want)) {
-			t.Errorf("%s: got %q, %v", text, got, err)
+			t.Errorf("with %q, the peers and peer listeners are %q and Validate returns %v; want %q",
+				text, got, err, want)
 		}
 	}
 }
@@ -45,7 +46,7 @@ func TestCheckNewCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := c.CheckNewCluster(); (err == nil) != isAllowed {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("CheckNewCluster with %q = %v, want success: %t", text, err, isAllowed)
 		}
 	}
 }

@@ -15,13 +15,15 @@ func TestReadClient(t *testing.T) {
 			"ssl.truststore.location=ca.pem\nacks=all\n"))
 	if err != nil || c.Bootstrap != "a:1,b:2" || c.TLS == nil || c.TLS.Trust.Location != "ca.pem" ||
 		c.Mechanism != config.ScramSHA512 || c.User != "alice" || c.Password != `it's; "one"` || c.SkipHostnameCheck {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("Read of a SASL_SSL file = %+v, %v; want a:1,b:2, the trust store ca.pem, the host name check, "+
+			"and SCRAM-SHA-512 as alice with the unescaped password", c, err)
 	}
 	if c, err = Read("f",
 		[]byte("security.protocol=SSL\nssl.endpoint.identification.algorithm=\n")); err != nil ||
 		!c.SkipHostnameCheck ||
 		c.Mechanism != "" {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("Read with an empty identification algorithm = %+v, %v; want no host name check and no mechanism",
+			c, err)
 	}
 	if c, err = Read("f", nil); err != nil || c.TLS != nil || c.Mechanism != "" {
 		t.Errorf("an empty file: %+v, %v", c, err)
@@ -31,7 +33,8 @@ func TestReadClient(t *testing.T) {
 		"sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required "+
 		"clientId=\"me\" clientSecret=\"s\" scope=\"x\";\n"))
 	if err != nil || c.Token != (Token{URL: "https://h/t", ID: "me", Secret: "s", Scope: "x"}) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("Read of an OAUTHBEARER file = %+v, %v; want the token URL https://h/t, ID me, secret s and scope x",
+			c, err)
 	}
 }
 

@@ -28,7 +28,7 @@ func mustReadClient(t *testing.T, text string) *Settings {
 	t.Helper()
 	c, err := Read("f", []byte(text))
 	if err != nil {
-		t.Fatalf("%q: %v", text, err)
+		t.Fatalf("reading the client file %q: %v", text, err)
 	}
 	return c
 }
@@ -55,7 +55,7 @@ func TestClientFileOfKcat(t *testing.T) {
 		"no final newline": strings.TrimSpace(kcatFile),
 	} {
 		if saved := mustReadClient(t, text); !reflect.DeepEqual(saved, c) {
-			t.Errorf("%s: got %+v", name, saved)
+			t.Errorf("%s: the file is read as %+v, want %+v", name, saved, c)
 		}
 	}
 }
@@ -81,7 +81,8 @@ group.id=${env:UNSET}
 basic.auth.user.info=${env:UNSET}`, "@", providerPackage))
 	if c.Bootstrap != "a:1" || c.TLS == nil || c.User != "alice" || c.Password != "hunter2" || c.RegistryErr == nil ||
 		!strings.Contains(c.RegistryErr.Error(), "f:10: basic.auth.user.info cannot be resolved") {
-		t.Errorf("got %+v", c)
+		t.Errorf("the resolved settings are %+v, "+
+			"want a:1, TLS, alice with hunter2, and a registry error about basic.auth.user.info in line 10", c)
 	}
 }
 
@@ -98,7 +99,7 @@ func TestClientFileWarnsOnlyAboutHarmlessKeys(t *testing.T) {
 		"bootstrap.servers=a:1\nconfluent.monitoring.interceptor.security.protocol=SSL",
 	} {
 		if c := mustReadClient(t, text); len(c.Warnings) != 1 || !strings.HasPrefix(c.Warnings[0], "f:2: ") {
-			t.Errorf("%q: got %q", text, c.Warnings)
+			t.Errorf("reading %q gives the warnings %q, want one about line 2", text, c.Warnings)
 		}
 	}
 	for _, text := range []string{
@@ -133,7 +134,8 @@ func TestCipherListsOfOpenSSL(t *testing.T) {
 		allowsTLS12 := h.MinVersion == tls.VersionTLS12
 		if err != nil || strings.Join(got, " ") != want || h.MaxVersion != tls.VersionTLS13 ||
 			allowsTLS12 != (want != "") {
-			t.Errorf("%s: got %s, %+v, %v", list, got, h, err)
+			t.Errorf("the cipher list %s gives the suites %q in %+v, %v; "+
+				"want %q, TLS 1.3, and TLS 1.2 only if there is a suite", list, got, h, err, want)
 		}
 	}
 	const forJava = "security.protocol=SSL\nssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
@@ -187,6 +189,6 @@ func TestClientFileIgnoresNoDecisiveKey(t *testing.T) {
 	// The file of a Connect worker also has the settings of its other clients.
 	worker := "bootstrap.servers=a:1\nproducer.bootstrap.servers=b:1\nlisteners.https.ssl.keystore.location=k"
 	if c := mustReadClient(t, worker); c.Bootstrap != "a:1" {
-		t.Errorf("got %+v", c)
+		t.Errorf("the bootstrap address in a worker's file is %q, want a:1", c.Bootstrap)
 	}
 }

@@ -77,7 +77,9 @@ func TestImageVariables(t *testing.T) {
 	}))
 	if s := c.Security("SSL").TLS; s.ClientAuth != "required" ||
 		s.Key != (config.Store{Location: filepath.Join(imageSecretsDir, "k.jks"), Password: "secret"}) {
-		t.Errorf("%+v", s)
+		t.Errorf("the TLS settings are %+v, "+
+			"want required client authentication and the key store k.jks in %s with the password \"secret\"",
+			s, imageSecretsDir)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestProviders(t *testing.T) {
 		},
 	}
 	if got, err := p.Resolve("${e:A}/${f:in/f:k}/${d:in:f}/${A}"); got != "1/v/k=v/${A}" || err != nil {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("Resolve with three providers = %q, %v; want \"1/v/k=v/${A}\"", got, err)
 	}
 	for value, want := range map[string]string{
 		"${e:A_UNSET}${e:A}": "is not set", "${e:BA}": "allowlist.pattern", "${f:in/../out:k}": "allowed.paths",
