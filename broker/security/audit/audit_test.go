@@ -42,7 +42,7 @@ func readEvents(t *testing.T, path string) []jsonEvent {
 		}
 		var one jsonEvent
 		if err := json.Unmarshal(l, &one); err != nil {
-			t.Fatalf("%q: %v", l, err)
+			t.Fatalf("decoding the audit line %q: %v", l, err)
 		}
 		all = append(all, one)
 	}

@@ -44,7 +44,8 @@ func TestOAuthExtensions(t *testing.T) {
 		got := firstMessage(t, loadText(t, "security.protocol=SASL_SSL", "sasl.mechanism=OAUTHBEARER", line,
 			"sasl.oauthbearer.token.endpoint.url=file://"+writeTempFile(t, "token", "T")))
 		if got != "n,,\x01auth=Bearer T\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01" {
-			t.Errorf("%s: got %q", line, got)
+			t.Errorf("with %s, the first SASL message is %q, want the token T and both extensions in sorted order",
+				line, got)
 		}
 	}
 }
@@ -84,7 +85,8 @@ func TestIAMKeys(t *testing.T) {
 				t.Fatalf("the mechanism is %s", d.sasl.Name())
 			}
 			if got := firstMessage(t, d); !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
-				t.Errorf("%+v: got %s", c, got)
+				t.Errorf("with the environment %q and the options %q, the first SASL message is %s, "+
+					"want %q in it and no secret", c.env, c.options, got, c.want)
 			}
 		}
 	})
@@ -136,7 +138,7 @@ func TestRegistryCredentialsGoOnlyToTheirAddress(t *testing.T) {
 			{url + user, "", "", "/?to=" + other.URL, "which is another address"},
 		} {
 			if got := askRegistry(t, loadText(t, c.file), c.flag, c.context, c.path); !strings.Contains(got, c.want) {
-				t.Errorf("%+v: got %s", c, got)
+				t.Errorf("case %+v: asking the registry gives %s, want %q in it", c, got, c.want)
 			}
 		}
 	})

@@ -185,7 +185,7 @@ func TestTokenEndpointWithPrivateCA(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := d.tokens.get(t.Context()); err != nil || got.Token != "token" {
-			t.Errorf("%q, %v", got.Token, err)
+			t.Errorf("fetching the token returned %q, %v; want \"token\"", got.Token, err)
 		}
 	})
 }
@@ -196,7 +196,8 @@ func TestPassword(t *testing.T) {
 	prompt := ""
 	d, err := Load(file, func(question string) (string, error) { prompt = question; return "secret", nil })
 	if err != nil || prompt != "Password for alice" || d.settings.Password != "secret" || d.User() != "alice" {
-		t.Errorf("%q, %+v, %v", prompt, d, err)
+		t.Errorf("Load prompted %q and returned %+v, %v; "+
+			"want the prompt \"Password for alice\" and alice with the password that was entered", prompt, d, err)
 	}
 	if _, err = Load(file, func(string) (string, error) { return "", errors.New("no terminal") }); err == nil ||
 		!strings.Contains(err.Error(), "has no password for alice: no terminal") {

@@ -83,7 +83,7 @@ func TestCheck(t *testing.T) {
 		{address, "connection_creation_rate", math.MaxInt32 + 1, false}, {address, "producer_byte_rate", 1, false},
 	} {
 		if err := Check(c.entity, c.key, c.value); (err == nil) != c.ok {
-			t.Errorf("%+v %s=%v: %v", c.entity, c.key, c.value, err)
+			t.Errorf("Check(%+v, %s, %v) = %v, want success: %t", c.entity, c.key, c.value, err, c.ok)
 		}
 	}
 }

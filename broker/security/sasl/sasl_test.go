@@ -89,7 +89,7 @@ func TestScram(t *testing.T) {
 	}
 	for name := range Mechanisms {
 		if user, err := try(name, "a,=b", "pass, word=ü", ""); err != nil || user.Name != "a,=b" {
-			t.Errorf("%s: %v, %v", name, user, err)
+			t.Errorf("authenticating with %s returned %v, %v; want the user \"a,=b\"", name, user, err)
 		}
 		for _, c := range [][3]string{
 			{"a,=b", "wrong", ""}, {"nobody", "pass, word=ü", ""}, {"a,=b", "pass, word=ü", "other"},
@@ -106,7 +106,8 @@ func TestScram(t *testing.T) {
 	c, _ := w.Begin(config.ScramSHA256)
 	for _, message := range []string{"n,,n=a,r=x", "c=biws,r=y,p=AAAA", "again"} {
 		if _, user, err := c.Step([]byte(message)); user != nil || (err == nil && message != "n,,n=a,r=x") {
-			t.Errorf("%q: %v, %v", message, user, err)
+			t.Errorf("Step(%q) returned the user %v and %v, "+
+				"want no user, and an error for every message after the first", message, user, err)
 		}
 	}
 }
@@ -182,7 +183,7 @@ func testBearer(t *testing.T) {
 		answer, user, err := b.Step([]byte(c.message))
 		if got := err == nil && user != nil && user.Name == "a" &&
 			user.Expires.Unix() == now.Add(time.Hour).Unix(); got != c.want {
-			t.Errorf("%s: %v, %v", name, user, err)
+			t.Errorf("%s: Step returned %v, %v; want the user a, expiring in an hour: %t", name, user, err, c.want)
 		}
 		if user != nil || err != nil {
 			continue

@@ -48,7 +48,7 @@ func TestRepeatedNonce(t *testing.T) {
 		subtle.XORBytes(proof, proof, sign(storedKey[:], transcript))
 		serverFinal, user, err := c.Step([]byte(final + ",p=" + base64.StdEncoding.EncodeToString(proof)))
 		if (user != nil) != test.accepted || (err == nil) != test.accepted {
-			t.Errorf("%+v: %v, %v", test, user, err)
+			t.Errorf("case %+v: the final step returned %v, %v; want it accepted: %t", test, user, err, test.accepted)
 		}
 		want := "v=" + base64.StdEncoding.EncodeToString(sign(sign(salted, "Server Key"), transcript))
 		if user != nil && (user.Name != "alice" || string(serverFinal) != want) {
