@@ -47,7 +47,7 @@ func TestSentences(t *testing.T) {
 	}
 	all, err := parseBindings(t, "bob write delete topic:orders", Roles{}, acl.Deny)
 	if got := Sentences(all); err != nil || len(got) != 1 || got[0] != "bob must not write or delete topic orders" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("a denial is described as %q, %v; want \"bob must not write or delete topic orders\"", got, err)
 	}
 }
 
@@ -132,10 +132,12 @@ func TestMatches(t *testing.T) {
 	if got := AllowCommand("it's", acl.DescribeConfigs,
 		Resource{acl.Topic, acl.Literal, "orders"}).String(); got !=
 		`chronik acl allow 'it'\''s' describe-configs topic:orders` {
-		t.Error(got)
+		t.Errorf("AllowCommand = %s, "+
+			"want the command that allows describe-configs on topic:orders, with the user quoted for a shell", got)
 	}
 	if !slices.Equal(operationNames(acl.Operations(acl.TransactionalID)), []string{"write", "describe"}) {
-		t.Error(operationNames(acl.Operations(acl.TransactionalID)))
+		t.Errorf("the operations of a transactional ID are %q, want write and describe",
+			operationNames(acl.Operations(acl.TransactionalID)))
 	}
 }
 
@@ -146,6 +148,6 @@ func TestTextStaysText(t *testing.T) {
 		Operation: acl.Read, Permission: acl.Allow,
 	}
 	if got := Sentences([]acl.Binding{b})[0]; got != `a\nb may read group g\x1b[2J, from \u202e` {
-		t.Errorf("%q", got)
+		t.Errorf("the sentence is %q, want the control characters of the user, the group and the host escaped", got)
 	}
 }

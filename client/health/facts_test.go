@@ -62,7 +62,8 @@ func TestStopAdviceOnKafka(t *testing.T) {
 
 func TestUnknownQuorumIsNotHealthy(t *testing.T) {
 	if st := statusOf(false, nil, 1); st.Verdict != Degraded || !condition.Has(st.Problems, condition.StateUnknown) {
-		t.Errorf("%s: %v", st.Verdict, st.Problems)
+		t.Errorf("with an unknown quorum, the verdict is %s with the problems %v, want %s with %s",
+			st.Verdict, st.Problems, Degraded, condition.StateUnknown)
 	}
 }
 
@@ -72,7 +73,7 @@ func TestLostMajorityComesFirst(t *testing.T) {
 	st := statusOf(true, q, 1)
 	const want = "the controller quorum has lost its majority: 1 of 3 voters reachable"
 	if st.Verdict != Broken || st.Headline() != want {
-		t.Errorf("%s: %s", st.Verdict, st.Headline())
+		t.Errorf("the verdict is %s with the headline %q, want %s with %q", st.Verdict, st.Headline(), Broken, want)
 	}
 }
 

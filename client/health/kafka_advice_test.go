@@ -64,7 +64,8 @@ func TestKafkaAdvice(t *testing.T) {
 		text := strings.Join(st.Lines(), "\n") + problems
 		steps := strings.Join(advice.Strings(st.Next), "\n") + problems
 		if forbidden.MatchString(steps) || !regexp.MustCompile(c.want).MatchString(text) {
-			t.Errorf("%s:\n%s", name, text)
+			t.Errorf("%s: the status is\n%s\nwant a match of %q, and no step that matches %q",
+				name, text, c.want, forbidden)
 		}
 	}
 }

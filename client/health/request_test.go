@@ -76,7 +76,7 @@ func TestAdviceForUnknownFacts(t *testing.T) {
 	} {
 		q := &stopQuestion{obstacles: []string{"the disks cannot be read" + whyUnknown(c.responded, "Describe")}}
 		if got := q.adviseUnknown(c.unreachable); len(got) != 1 || !strings.HasPrefix(got[0].String(), c.want) {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("case %+v: adviseUnknown returned %q, want one step that begins with %q", c, got, c.want)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestFencedNodeThatListens(t *testing.T) {
 			{ID: 3, Role: roleDown, Address: l.Addr().String()},
 		}, time.Minute)
 		if len(steps) != 1 || !strings.HasPrefix(steps[0].String(), "node 3 is fenced, but") {
-			t.Errorf("got %q", steps)
+			t.Errorf("adviseListeningNodes returned %q, want one step, about the fenced node 3", steps)
 		}
 	})
 }

@@ -51,7 +51,7 @@ func (c *modelCluster) apply(command proto.Message) {
 		err = c.state.Apply(c.index, data).Err
 	}
 	if err != nil {
-		c.t.Fatalf("%v: %v", command, err)
+		c.t.Fatalf("applying the command %v: %v", command, err)
 	}
 }
 
@@ -269,7 +269,7 @@ y`},
 		a.Next = q.advise(a, harmed, func(*partitionState, int32) int64 { return 2048 })
 		a.explanations = q.explain(harmed, func(ident.PartitionName) int64 { return 7 })
 		if got := strings.Join(a.Lines(), "\n"); got != c.want[1:] {
-			t.Errorf("%s:\n%s", name, got)
+			t.Errorf("%s: the answer is\n%s\nwant\n%s", name, got, c.want[1:])
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestThrottleRates(t *testing.T) {
 		}
 		p := stateOf(kadm.PartitionDetail{Topic: "t", Leader: 1, Replicas: []int32{1, c.outOfSync}, ISR: []int32{1}})
 		if got := fmt.Sprint(s.ratesOf(p)); got != c.want {
-			t.Errorf("%+v: got %s", c, got)
+			t.Errorf("case %+v: ratesOf = %s, want %s", c, got, c.want)
 		}
 	}
 }

@@ -146,7 +146,7 @@ func TestOffsetsOutOfRange(t *testing.T) {
 	notes := slices.Concat(expectRecords(t, "2:c", Request{}, 0, l).Notes, expectRecords(t, "", Request{}, 9, l).Notes)
 	if want := "[offset 0 of t-0 has been deleted; the log starts at 2 offset 9 of t-0 does not exist; the log ends " +
 		"at 3]"; fmt.Sprint(notes) != want {
-		t.Errorf("got %q", notes)
+		t.Errorf("reading outside the log gives the notes %q, want %s", notes, want)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestEmptyAndFailingPartitions(t *testing.T) {
 	denied := (&fakeLog{t: t, err: kerr.TopicAuthorizationFailed}).add(-1, "secret")
 	page := expectRecords(t, "0:a", Request{}, 0, &fakeLog{}, denied, (&fakeLog{t: t}).add(-1, "a"))
 	if page.Failed != 1 || page.HasMore || len(page.Notes) != 1 {
-		t.Errorf("%+v", page)
+		t.Errorf("with one denied partition, the page is %+v, want 1 failure, 1 note and no further page", page)
 	}
 	if _, err := read(Request{}, 0, denied); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("a denied read: %v", err)
@@ -163,7 +163,7 @@ func TestEmptyAndFailingPartitions(t *testing.T) {
 	corrupt.batches[1][batch.HeaderSize+1]++
 	page = expectRecords(t, "0:a", Request{}, 0, corrupt)
 	if !strings.Contains(fmt.Sprint(page.Notes), "from offset 1: the next batch is corrupt") {
-		t.Errorf("got %q", page.Notes)
+		t.Errorf("reading a corrupt batch gives the notes %q, want one about corruption from offset 1", page.Notes)
 	}
 }
 

@@ -22,7 +22,7 @@ func TestDisplay(t *testing.T) {
 	} {
 		lines, form := Display(c.data, max(c.size, len(c.data)), false)
 		if got := strings.Join(lines, "|"); got != c.want || form != c.form {
-			t.Errorf("%.40q: got %s %.80q", c.data, form, got)
+			t.Errorf("Display(%.40q) = %.80q as %q, want %.80q as %q", c.data, got, form, c.want, c.form)
 		}
 	}
 }

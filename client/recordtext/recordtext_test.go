@@ -429,7 +429,7 @@ func TestThereAndBack(t *testing.T) {
 		}
 		back, err := r.Next()
 		if err != nil {
-			t.Fatalf("%s: %v", line, err)
+			t.Fatalf("reading back %s: %v", line, err)
 		}
 		back.Topic = record.Topic
 		if got, want := formatRecord(back), formatRecord(record); got != want {

@@ -133,7 +133,7 @@ func TestLocalFiles(t *testing.T) {
 		{corpusDir + "shop/order.proto#Odrer", "such as shop.OrderKey"},
 	} {
 		if _, err := LoadFiles(vfs.OS, c[:1]); err == nil || !strings.Contains(err.Error(), c[1]) {
-			t.Errorf("%s: got %v", c, err)
+			t.Errorf("LoadFiles(%s) returned %v, want an error with %q", c[0], err, c[1])
 		}
 	}
 }

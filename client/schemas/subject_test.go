@@ -151,7 +151,8 @@ func TestTopicDoesNotGuessAmongContexts(t *testing.T) {
 	got := NewDecoder(t.Context(), c.topic(), Files{}).Decode(t.Context(), record)
 	if string(got.DecodedKey.JSON) != "7" || !got.DecodedValue.Is(UnknownSchema) ||
 		!strings.Contains(got.DecodedValue.Failure.Reason, "contexts .a and .b") {
-		t.Errorf("got %+v", got)
+		t.Errorf("Decode returned %+v, "+
+			"want the key 7, and an unknown schema for the value that names the contexts .a and .b", got)
 	}
 }
 
@@ -167,7 +168,7 @@ func TestDamagedTopicDoesNotFallBackToTheDefaultContext(t *testing.T) {
 	for topic, want := range map[string]string{"a": "7", "c": ""} {
 		got := d.Decode(t.Context(), &kgo.Record{Topic: topic, Value: frame(1, long(7))})
 		if string(got.DecodedValue.JSON) != want {
-			t.Errorf("%s: got %+v", topic, got)
+			t.Errorf("a record of the topic %s is decoded as %+v, want the value %q", topic, got, want)
 		}
 	}
 }
@@ -184,7 +185,7 @@ func TestNumbersAreNotFrames(t *testing.T) {
 		for i := range uint64(3 * maxMisses) {
 			key := binary.BigEndian.AppendUint64(nil, 1_760_000_000_000+i<<24)
 			if got := d.Decode(t.Context(), &kgo.Record{Topic: "t", Key: key}).DecodedKey; got.HasSchema() {
-				t.Fatalf("%x: got %+v", key, got)
+				t.Fatalf("the numeric key %x is decoded as %+v, want no schema", key, got)
 			}
 		}
 		if got := d.Decode(t.Context(), &kgo.Record{Topic: "t", Key: frame(2, long(1))}); got.HasFailure() {
@@ -243,7 +244,7 @@ func TestGUIDsInTheTopic(t *testing.T) {
 			Value: []byte(`{"subject":"s","version":1,"id":1,"schema":"\"long\"",` + fields + "}"),
 		}}), Files{})
 		if got := decodeValue(t, d, []byte(long(7)), guidHeader(guid)...); got != "7" {
-			t.Errorf("%s: got %s", fields, got)
+			t.Errorf("with the schema fields %s, decoding by GUID gives %s, want 7", fields, got)
 		}
 	}
 }
@@ -260,7 +261,7 @@ func TestBuiltinImports(t *testing.T) {
 		vendor, _, _ := strings.Cut(name, ".")
 		text := fmt.Sprintf(`syntax = "proto3"; import "%s/type/%s.proto"; message M { %s f = 1; }`, vendor, file, name)
 		if _, err := compileRegisteredProto(text, nil); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("compiling a schema that imports %s: %v", name, err)
 		}
 	}
 }
@@ -287,13 +288,14 @@ func TestLocalImportsWithOneBaseName(t *testing.T) {
 	} {
 		local, err := LoadFiles(vfs.OS, strings.Fields("app/order.proto "+others))
 		if err != nil {
-			t.Errorf("%s: %v", others, err)
+			t.Errorf("loading app/order.proto with %s: %v", others, err)
 			continue
 		}
 		data := nested(1, "\x08\x01") + nested(2, "\x08\x02") + nested(3, "\x08\x03")
 		got := decodeValue(t, NewDecoder(t.Context(), nil, Files{Value: local}), []byte(data))
 		if got != `{"a":{"own":1},"b":{"invoice":2},"c":{"parcel":3}}` {
-			t.Errorf("%s: got %s", others, got)
+			t.Errorf("with the files %s, the value is decoded as %s, "+
+				"want the fields own, invoice and parcel with 1, 2 and 3", others, got)
 		}
 	}
 }
