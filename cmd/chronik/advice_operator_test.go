@@ -134,7 +134,7 @@ func (o operator) poll(failure string, done func() bool) {
 			}
 		}
 		if time.Now().After(deadline) {
-			o.ts.Fatalf("%s", failure)
+			o.ts.Fatalf("after %v, %s", clientTimeout, failure)
 		}
 	}
 }

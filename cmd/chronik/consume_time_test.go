@@ -21,7 +21,7 @@ func TestTimesOutsideOfTheCalendar(t *testing.T) {
 	run := func(args ...string) string {
 		out, err := exec.Command(chronik, append(args, "--bootstrap", kafka)...).CombinedOutput()
 		if err != nil {
-			t.Fatalf("%v: %v: %s", args, err, out)
+			t.Fatalf("chronik %v failed: %v: %s", args, err, out)
 		}
 		return string(out)
 	}

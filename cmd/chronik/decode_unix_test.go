@@ -88,7 +88,8 @@ func checkCorpus(t *testing.T, args, stderr string) {
 	}
 	want := fakeregistry.New().Records
 	if len(got) < len(want)+4 || !got[len(want)].DecodedValue.Is(schemas.Malformed) {
-		t.Fatalf("%s: got %+v", args, got)
+		t.Fatalf("chronik %s printed the records %+v, want at least %d, with a malformed value at index %d",
+			args, got, len(want)+4, len(want))
 	}
 	for i, r := range want {
 		if key, value := got[i].DecodedKey.JSON, got[i].DecodedValue.JSON; !fakeregistry.EqualJSON(key, r.KeyJSON) ||
@@ -137,7 +138,7 @@ func TestDecodeInConsume(t *testing.T) {
 	checkCorpus(t, consume, corpusWarnings)
 	for filter, want := range map[string]string{"--key user-1": "3,", `--value "city":"city-1"`: "3,4,5,"} {
 		if got := runExpecting(t, consume+" --decode --format %o, "+filter, 0, corpusWarnings); got != want {
-			t.Errorf("%s: got %s", filter, got)
+			t.Errorf("consume %s printed the offsets %s, want %s", filter, got, want)
 		}
 	}
 	shown, err := onSilentTerminal(t, strings.Fields(consume+" --decode")...).finish()
@@ -192,7 +193,8 @@ func TestDecodeOnTheDiskOfKafka(t *testing.T) {
 	}
 	out := runExpecting(t, dump+" --decode --key user-1", 0, "^$")
 	if !strings.Contains(out, `key="user-1" value={"order_id":`) || strings.ContainsAny(out, "\x1b\u009b\u202e") {
-		t.Errorf("got %q", out)
+		t.Errorf("wal dump --decode --key user-1 printed %q, want the decoded key and value, and no control characters",
+			out)
 	}
 	runExpecting(t, dump+" --decode --redact", exit.Usage, "redact")
 	log, err := os.ReadFile(segment)
@@ -315,7 +317,7 @@ func TestDecodeInTheContextOfTheTopic(t *testing.T) {
 	out := runExpecting(t, "consume payments --from-beginning --until-end --decode -o ndjson -b "+kafka, 0,
 		`^warning: .*offset 1: the value .*while Avro schema 1 \(paid\) decodes 1 of.*\n$`)
 	if !strings.Contains(out, `{"paid":7}`) || strings.Contains(out, "refunded") {
-		t.Errorf("got %s", out)
+		t.Errorf("consume --decode printed %s, want the field paid and no field refunded", out)
 	}
 	dir := t.TempDir()
 	writeKafkaLog(t, dir, registered)

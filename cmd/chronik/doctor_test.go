@@ -163,7 +163,7 @@ func runPrintedCommand(ts *testscript.TestScript, line string) string {
 	}
 	r := runInScript(ts, words[1:]...)
 	if err := r.Err(); err != nil {
-		ts.Fatalf("%s: %v", line, err)
+		ts.Fatalf("running the printed command %s: %v", line, err)
 	}
 	return r.Stdout
 }
@@ -199,7 +199,7 @@ func TestNextCommands(t *testing.T) {
 			continue
 		}
 		if err := validateCommandLine(cmd, rest); err != nil {
-			t.Errorf("%q: %v", line, err)
+			t.Errorf("the suggested command %q is invalid: %v", line, err)
 		}
 	}
 }

@@ -166,7 +166,7 @@ func crashedDataDir(t *testing.T) (dir, plan string) {
 	plan = filepath.Join(t.TempDir(), "plan.json")
 	if out, err := exec.Command(chronik, "wal", "truncate", "--dir", dir, "--at", "5", "--plan-out",
 		plan).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("wal truncate --plan-out failed: %v: %s", err, out)
 	}
 	return dir, plan
 }

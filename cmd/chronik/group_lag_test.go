@@ -20,7 +20,7 @@ func describeGroup(t *testing.T, kafka, args string) *groupstate.Group {
 	out := mustRunChronik(t, "group describe -o ndjson --bootstrap "+kafka+" "+args)
 	var line struct{ Item *groupstate.Group }
 	if err := json.NewDecoder(strings.NewReader(out)).Decode(&line); err != nil || line.Item == nil {
-		t.Fatalf("%s: %v", out, err)
+		t.Fatalf("group describe printed %s (decoding: %v), want a line with an item", out, err)
 	}
 	return line.Item
 }

@@ -131,7 +131,7 @@ func (c *hostileCluster) checkStep(step string, online bool) {
 		err = validateCommandLine(cmd, rest)
 	}
 	if err != nil {
-		c.t.Errorf("%q: %v", step, err)
+		c.t.Errorf("the suggested command %q is invalid after the shell has split it: %v", step, err)
 		return
 	}
 	if f := cmd.Flags().Lookup("bootstrap"); online && f != nil && f.Value.String() != c.node.kafka {
@@ -283,7 +283,7 @@ func TestConsumeEscapesOnTerminal(t *testing.T) {
 	_, kafka, _ := runningNode(t)
 	if code, out := runInProcess("produce", "--bootstrap", kafka, "--create", "--key", unprintableName, "--header",
 		unprintableName+"="+unprintableName, "--", "orders", unprintableName); code != 0 {
-		t.Fatal(out)
+		t.Fatalf("produce exits with %d, want 0: %s", code, out)
 	}
 	consume := []string{"consume", "orders", "--bootstrap", kafka, "--count", "1", "--format"}
 	if _, out := runInProcess(append(consume, "raw")...); out != unprintableName {

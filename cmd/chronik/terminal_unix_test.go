@@ -109,7 +109,7 @@ func TestTerminal(t *testing.T) {
 	for _, args := range append(helpInvocations(cli.NewRoot(a)), []string{"version"}, []string{"help"}) {
 		got, err := onSilentTerminal(t, args...).finish()
 		if err != nil {
-			t.Errorf("%v: %v", args, err)
+			t.Errorf("running chronik %v on a terminal: %v", args, err)
 		}
 		if !strings.Contains(got, "chronik") || strings.ContainsRune(got, 0x1b) {
 			t.Errorf("%v on a terminal: %q", args, got)

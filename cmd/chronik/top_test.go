@@ -79,7 +79,7 @@ func testTopEqualsMetrics(t *testing.T) {
 		Data live.Snapshot
 	}
 	if err := json.Unmarshal([]byte(out), &document); err != nil || document.Kind != "chronik/top" {
-		t.Fatalf("%s: %v", out, err)
+		t.Fatalf("top printed %s (decoding: %v), want a document of kind chronik/top", out, err)
 	}
 	s := &document.Data
 	n := s.Overview.Node

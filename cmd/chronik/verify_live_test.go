@@ -39,7 +39,7 @@ func TestVerifyWhileCleaning(t *testing.T) {
 	}()
 	for cleaned := false; !cleaned; {
 		if out, err := exec.Command("chronik", "wal", "verify", dir, "--live").CombinedOutput(); err != nil {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("wal verify --live failed during compaction: %v\n%s", err, out)
 			break
 		}
 		consumer, err := kgo.NewClient(kgo.SeedBrokers(n.kafka), kgo.ConsumeTopics("table"),

@@ -33,7 +33,8 @@ func TestAwaitCheck(t *testing.T) {
 			})
 			if (err == nil) != (want == "") ||
 				(err != nil && (exitcode.Of(err) != exit.Timeout || !strings.Contains(err.Error(), want))) {
-				t.Errorf("%q: %v", state, err)
+				t.Errorf("awaitCheck in the state %q returned %v, want a timeout with %q (no error if empty)",
+					state, err, want)
 			}
 		}
 	})

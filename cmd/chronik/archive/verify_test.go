@@ -62,7 +62,7 @@ func TestVerifyWhileTheClusterReplacesAPack(t *testing.T) {
 	f.must(f.store.Delete(t.Context(), f.packs[2]))
 	v, err := src.verify(t.Context(), opened, archive.VerifyOptions{Deep: true})
 	if f.must(err); v.Verdict != finding.Clean || len(v.Findings) != 1 || len(v.Lost) > 0 {
-		t.Errorf("got %+v", v)
+		t.Errorf("verify returned %+v, want a clean verdict, one finding and no loss", v)
 	}
 }
 

@@ -70,7 +70,7 @@ func TestDirSpellings(t *testing.T) {
 		}
 		want, err := parse(verb, "a "+afterDir[verb])
 		if err != nil || want[0] != "a" {
-			t.Errorf("%s a: %q, %v", verb, want, err)
+			t.Errorf("parsing \"%s a\" gives %q, %v; want the directory a first", verb, want, err)
 		}
 		for _, line := range []string{"--dir a " + afterDir[verb], afterDir[verb] + " --data-dir=a"} {
 			if got, err := parse(verb, line); err != nil || !slices.Equal(got, want) {
@@ -109,7 +109,7 @@ func TestDryRunFlag(t *testing.T) {
 		}
 		writes := !strings.Contains(cmd.Long, string(usage.ReadOnly))
 		if _, err := parse(verb, line); (err == nil) != writes {
-			t.Errorf("%s %s: %v", verb, line, err)
+			t.Errorf("parsing \"%s %s\" returned %v, want success: %t", verb, line, err, writes)
 		}
 		if cmd.Flags().Lookup("apply") == nil {
 			return

@@ -81,7 +81,7 @@ func TestOtherNames(t *testing.T) {
 		var out bytes.Buffer
 		code := Run(t.Context(), host.OS(), strings.Fields(line), strings.NewReader(""), &out, &out)
 		if code == exit.Usage {
-			t.Errorf("%s: %s", line, out.String())
+			t.Errorf("chronik %s exits with a usage error, want the command line accepted: %s", line, out.String())
 		}
 	}
 }

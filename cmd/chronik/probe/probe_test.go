@@ -25,6 +25,7 @@ func TestProbeOfNodeThatIsNotReady(t *testing.T) {
 	}
 	err := probe(t.Context(), &output.App{Host: host.OS(), Out: io.Discard}, cfg, "/readyz")
 	if exitcode.Of(err) != exit.Failed || !strings.Contains(err.Error(), "recovering") {
-		t.Errorf("got %v", err)
+		t.Errorf("probe returned %v with the exit code %d, want %d and the node's response \"recovering\"",
+			err, exitcode.Of(err), exit.Failed)
 	}
 }

@@ -62,7 +62,7 @@ func produceTo(t *testing.T, b *slowBroker, flags ...string) {
 	cmd.SetArgs(append(flags, "orders", "value", "--acks", "1", "--bootstrap", fakekafka.Start(t, b.respond)))
 	err := cmd.ExecuteContext(app.Context(t.Context()))
 	if err != nil || !strings.Contains(out.String(), "1 record acknowledged") {
-		t.Errorf("%v\n%s", err, &out)
+		t.Errorf("produce returned %v and printed %q, want 1 record acknowledged", err, &out)
 	}
 }
 

@@ -24,7 +24,7 @@ func TestQuotaWords(t *testing.T) {
 	}
 	for _, line := range []string{"user:", "user:a users", "user:a address:1", "address:1 client:a"} {
 		if e, _, err := parseEntity(strings.Fields(line)); err == nil {
-			t.Errorf("%s: %v", line, e)
+			t.Errorf("parseEntity(%q) = %v, want an error", line, e)
 		}
 	}
 	e, _, _ := parseEntity([]string{"address:1.2.3.4"})
@@ -40,12 +40,12 @@ func TestRates(t *testing.T) {
 		"10MiB/s": 10 << 20, "1.5MB/s": 1.5e6, "512": 512, "1 KiB": 1024, "3B/s": 3,
 	} {
 		if got, err := kafkatext.ParseRate(text, "B/s"); err != nil || got != want {
-			t.Errorf("%s: %v, %v", text, got, err)
+			t.Errorf("ParseRate(%q) = %v, %v; want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "0", "-1", "NaN", "Inf", "fast", "10Mib", "1e999"} {
 		if got, err := kafkatext.ParseRate(text, "B/s"); err == nil {
-			t.Errorf("%q: %v", text, got)
+			t.Errorf("ParseRate(%q) = %v, want an error", text, got)
 		}
 	}
 	rapid.Check(t, func(t *rapid.T) {

@@ -17,7 +17,7 @@ func TestOnlyAllowedCommandsRun(t *testing.T) {
 		// The cluster has no session, so a step that gets past the check panics.
 		_, err := (&cluster{}).runStep(t.Context(), nil, step)
 		if err == nil || !strings.Contains(err.Error(), "cannot run") {
-			t.Errorf("%s: %v", step, err)
+			t.Errorf("runStep(%s) returned %v, want an error that top cannot run it", step, err)
 		}
 	}
 }

@@ -21,7 +21,8 @@ func TestReplayReportOmitsEmptyInternalPartitions(t *testing.T) {
 	}
 	if text := out.String(); strings.Count(text, metadata.OffsetsTopic) != 1 || !strings.Contains(text, "orders") ||
 		!strings.Contains(text, "not listed: 1 empty partition of internal topics") {
-		t.Errorf("got:\n%s", text)
+		t.Errorf("the report is\n%s\nwant orders, only the offsets partition that has records, "+
+			"and a note about the empty one", text)
 	}
 }
 

@@ -39,7 +39,8 @@ func TestLocalNodeHasLowestPrecedence(t *testing.T) {
 		{Target{Settings: Settings{Bootstrap: "db1:9092"}, Context: "prod"}, "", ""},
 	} {
 		if got := c.given.WithLocal(host.OS()); got.Admin != c.admin || got.AdminTokenFile != c.token {
-			t.Errorf("%+v: got %+v", c.given, got.Settings)
+			t.Errorf("WithLocal of %+v gives the admin address %q and the token file %q, want %q and %q",
+				c.given, got.Admin, got.AdminTokenFile, c.admin, c.token)
 		}
 	}
 }
@@ -48,7 +49,7 @@ func TestLocalNodeHasLowestPrecedence(t *testing.T) {
 func TestStoppedNodeKeepsItsTokenWithoutTLS(t *testing.T) {
 	setLocalNode(t, "")
 	if got := (Target{}).WithLocal(host.OS()); got.Local == nil || got.AdminTokenFile != "" {
-		t.Errorf("got %+v", got)
+		t.Errorf("WithLocal = %+v, want the local node but no token file", got)
 	}
 }
 
@@ -56,7 +57,7 @@ func TestNodeInMaintenanceIsFoundByItsAddress(t *testing.T) {
 	setLocalNode(t, "chronik.maintenance.nodes=1")
 	for bootstrap, want := range map[string]bool{"": true, "db1:9092": true, "db9:9092": false} {
 		if got := (Target{Settings: Settings{Bootstrap: bootstrap}}).MayBeInMaintenance(host.OS()); got != want {
-			t.Errorf("%q: got %t", bootstrap, got)
+			t.Errorf("MayBeInMaintenance with the bootstrap address %q = %t, want %t", bootstrap, got, want)
 		}
 	}
 }

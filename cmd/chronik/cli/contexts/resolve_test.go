@@ -101,13 +101,13 @@ func TestDefaultPath(t *testing.T) {
 	t.Setenv(usage.EnvContextsFile, "")
 	f, err := LoadFile()
 	if err != nil || !strings.HasPrefix(f.Path, home) || filepath.Base(filepath.Dir(f.Path)) != "chronik" {
-		t.Fatalf("%+v, %v", f, err)
+		t.Fatalf("LoadFile() = %+v, %v; want a file in a directory chronik below %s", f, err, home)
 	}
 	f.Current, f.Contexts["a"] = "a", Settings{Bootstrap: "a:1"}
 	if err := f.Save(false); err != nil {
 		t.Fatal(err)
 	}
 	if target, err := Resolve("", Settings{}); err != nil || target.Label() != "context a (a:1)" {
-		t.Errorf("%+v, %v", target, err)
+		t.Errorf("after saving the context, Resolve returned %+v, %v; want context a (a:1)", target, err)
 	}
 }

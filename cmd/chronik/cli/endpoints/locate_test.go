@@ -18,7 +18,7 @@ func TestDefaultsIncludeLocalCluster(t *testing.T) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}}}
 	if _, err := l.FindAtDefaultPort(); exit.Code(err) != exit.Unreachable {
-		t.Errorf("got %v", err)
+		t.Errorf("FindAtDefaultPort returned %v with the exit code %d, want %d", err, exit.Code(err), exit.Unreachable)
 	}
 	for _, address := range []string{DefaultAddress, "127.0.0.1:9096", "127.0.0.1:9097"} {
 		if _, ok := dialed.Load(address); !ok {

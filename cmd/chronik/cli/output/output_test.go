@@ -57,7 +57,7 @@ l:
 		}
 		parsed := map[string][]string{}
 		if err := yaml.Unmarshal(out.Bytes(), &parsed); err != nil {
-			t.Fatalf("%s: %v", &out, err)
+			t.Fatalf("parsing the YAML output %q: %v", &out, err)
 		}
 		if !maps.EqualFunc(input, parsed, slices.Equal) {
 			t.Fatalf("%q came back as %q", input, parsed)
@@ -187,7 +187,8 @@ func TestColours(t *testing.T) {
 	}
 	if !strings.Contains(painted.String(), " ok      \x1b[32mok\x1b[0m") ||
 		!strings.Contains(painted.String(), "\x1b[1;31m2 partitions offline, internal\x1b[0m") {
-		t.Errorf("%q", painted.String())
+		t.Errorf("the colored table is %q, want the status ok in green and the offline partitions in bold red",
+			painted.String())
 	}
 	if got := regexp.MustCompile("\x1b\\[[0-9;]*m").ReplaceAllString(painted.String(), ""); got != plain.String() {
 		t.Errorf("with colours\n%swithout\n%s", got, plain.String())
@@ -230,7 +231,8 @@ func TestReflow(t *testing.T) {
 	narrow := narrowWriter{io.Discard, 10}
 	for _, w := range []io.Writer{narrow, colorWriter{narrow}} {
 		if got := Reflow(w, lines); !slices.Equal(got, []string{"One two", "  three", "  four."}) {
-			t.Errorf("%T: %q", w, got)
+			t.Errorf("Reflow for a %T of 10 columns = %q, want a break after \"two\" and indented continuation lines",
+				w, got)
 		}
 	}
 	if got := Reflow(colorWriter{io.Discard}, lines); !slices.Equal(got, lines) {

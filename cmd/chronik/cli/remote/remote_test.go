@@ -40,7 +40,7 @@ func TestFileWithoutAnAddress(t *testing.T) {
 			got = "error: " + err.Error()
 		}
 		if !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("case %+v: loadDialer reports %q, want %q in it (nothing if empty)", c, got, c.want)
 		}
 	}
 }

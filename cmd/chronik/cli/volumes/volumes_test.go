@@ -94,7 +94,7 @@ func TestChoose(t *testing.T) {
 		got, err := container.Choose()
 		isExpectedError := err != nil && c.want[0] != '/' && strings.Contains(err.Error(), c.want)
 		if got != c.want && !isExpectedError {
-			t.Errorf("%s: got %q, %v", c.name, got, err)
+			t.Errorf("%s: Choose() = %q, %v; want %q", c.name, got, err, c.want)
 		}
 	}
 }
@@ -109,6 +109,6 @@ func TestParseMounts(t *testing.T) {
 `)
 	want := []Mount{{"/var/lib/kafka/data", false}, {"/var/lib/chronik", true}, {"/my data", false}}
 	if !slices.Equal(got, want) {
-		t.Errorf("got %v", got)
+		t.Errorf("parseMounts returned %v, want %v", got, want)
 	}
 }

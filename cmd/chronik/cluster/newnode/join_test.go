@@ -108,6 +108,6 @@ func TestAddNodeSkipsNodeExporterPort(t *testing.T) {
 	node := runningNode(t, 1, "127.0.0.1", "chronik.admin.listener=127.0.0.1:9098 chronik.peer.listener=127.0.0.1:9097")
 	_, added, err := (&Options{Dir: t.TempDir(), ID: -1}).plan([]RunningNode{node})
 	if err != nil || added.Node.Kafka != "127.0.0.1:9099" || added.Node.Admin != "127.0.0.1:9101" {
-		t.Errorf("got %+v, %v", added, err)
+		t.Errorf("plan returned %+v, %v; want the Kafka port 9099 and the admin port 9101", added, err)
 	}
 }
