@@ -60,7 +60,7 @@ func TestJSON(t *testing.T) {
 		t.Errorf("%s says %q, not %q: %v", safe, after, before, err)
 	}
 	if strings.ContainsFunc(string(safe), isUnprintable) || !strings.Contains(string(safe), "é 日本") {
-		t.Errorf("%q", safe)
+		t.Errorf("EscapeJSON returned %q, want no unprintable characters, and \"é 日本\" unchanged", safe)
 	}
 	if plain := []byte("{\n}"); &EscapeJSON(plain)[0] != &plain[0] {
 		t.Error("a text that is fine is copied")

@@ -29,7 +29,8 @@ func TestLayoutThatDoesNotFit(t *testing.T) {
 	for _, l := range []*Layout{nil, {ReasonBytes: -1}, {ReasonBytes: 2}, {ReasonBytes: 99}, {4, "top"}} {
 		got := Text("wait: chronik txn list").WithLayout(l).In(prod)
 		if want := "chronik txn list" + prodFlags; got.String() != "wait: "+want || got.CommandLine() != want {
-			t.Errorf("%+v: got %q", l, got)
+			t.Errorf("with the layout %+v, the step is %q with the command %q, want %q with %q",
+				l, got, got.CommandLine(), "wait: "+want, want)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func TestStepInJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := read[0].Next.In(prod).String(); got != "chronik txn list"+prodFlags {
-		t.Errorf("got %s", got)
+		t.Errorf("the decoded step is %q, want %q", got, "chronik txn list"+prodFlags)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestQuoteInAnyShell(t *testing.T) {
 	for _, word := range []string{"\n'; echo injected; '", "\n\\", "a\x00b"} {
 		out, err := exec.Command("sh", "-c", "set -- "+Quote(word)+"; echo $#").Output()
 		if err != nil || string(out) != "1\n" {
-			t.Errorf("%s: %q, %v", Quote(word), out, err)
+			t.Errorf("sh counts the words of %s as %q, %v; want 1", Quote(word), out, err)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestSuppressedMessagesAppearAtLevelDebug(t *testing.T) {
 		logger.Info("failed", "n", i)
 	}
 	if !strings.HasSuffix(out.String(), "level=INFO msg=failed n=1\nlevel=DEBUG msg=failed n=2\n") {
-		t.Errorf("got\n%s", out)
+		t.Errorf("the log is\n%swant it to end with n=1 at level INFO and n=2 at level DEBUG", out)
 	}
 }
 

@@ -43,7 +43,7 @@ func TestHandles(t *testing.T) {
 				case 0:
 					b := []byte(fmt.Sprint(rng.Uint64()))
 					if n, err := f.WriteAt(b, int64(len(m))); err != nil || n != len(b) {
-						t.Fatal(n, err)
+						t.Fatalf("WriteAt of file %d = %d, %v; want %d", i, n, err, len(b))
 					}
 					model[i] = append(m, b...)
 				case 1:
@@ -58,12 +58,12 @@ func TestHandles(t *testing.T) {
 					}
 				case 3:
 					if n, err := f.Size(); err != nil || n != int64(len(m)) {
-						t.Fatal(n, err)
+						t.Fatalf("Size of file %d = %d, %v; want %d", i, n, err, len(m))
 					}
 				case 4:
 					b := make([]byte, len(m))
 					if n, err := f.ReadAt(b, 0); n != len(m) || (err != nil && len(m) > 0) || !bytes.Equal(b, m) {
-						t.Fatal(n, err)
+						t.Fatalf("ReadAt of file %d read %q, %v; want %q", i, b[:n], err, m)
 					}
 				}
 				if n := p.OpenCount(); n > 3 {
@@ -76,7 +76,8 @@ func TestHandles(t *testing.T) {
 				}
 				_, err := f.Size()
 				if again := f.Close(); !errors.Is(again, fs.ErrClosed) || !errors.Is(err, fs.ErrClosed) {
-					t.Fatal(again, err)
+					t.Fatalf("after Close, Close returns %v and Size returns %v, want %v from both",
+						again, err, fs.ErrClosed)
 				}
 			}
 			if n := p.OpenCount(); n != 0 {
@@ -105,7 +106,7 @@ func TestHandlesTogether(t *testing.T) {
 					}
 					var b [1]byte
 					if _, err := f.ReadAt(b[:], int64(i)); err != nil || b[0] != byte(i) {
-						t.Error(b, err)
+						t.Errorf("ReadAt(%d) read %d, %v; want the byte that was written, %d", i, b[0], err, byte(i))
 					}
 					if err := f.Sync(); err != nil {
 						t.Error(err)
@@ -154,7 +155,7 @@ func TestHandlesSync(t *testing.T) {
 	after := mem.CrashClone(rand.New(rand.NewPCG(1, 1)))
 	got, err := vfs.ReadFile(after, "a", 100)
 	if err != nil || string(got) != "keptalso" {
-		t.Fatalf("%q, %v", got, err)
+		t.Fatalf("after the crash, the file has %q, %v; want \"keptalso\"", got, err)
 	}
 	for _, f := range []vfs.File{a, b} {
 		_, err := f.WriteAt([]byte("lost"), 8)

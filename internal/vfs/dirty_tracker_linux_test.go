@@ -149,7 +149,7 @@ func TestWrittenKeepsFailure(t *testing.T) {
 	o.open["pipe"] = &dirtyFile{file: r}
 	for range 2 {
 		if err := o.syncBelow(root); !errors.Is(err, unix.EINVAL) || IsResourceExhausted(err) {
-			t.Fatalf("got %v", err)
+			t.Fatalf("syncBelow after a failed fsync returned %v, want EINVAL, which is no exhausted resource", err)
 		}
 	}
 }

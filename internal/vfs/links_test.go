@@ -28,7 +28,8 @@ func TestLinks(t *testing.T) {
 	if a, b, c := infos[0], infos[1], infos[2]; !a.IsDir() || a.Name() != "a" || IsDanglingLink(a) || b.IsDir() ||
 		b.Size() != 5 || IsDanglingLink(b) || c.IsDir() || !IsDanglingLink(c) ||
 		a.Mode()&b.Mode()&c.Mode()&fs.ModeSymlink == 0 {
-		t.Errorf("%v %v %v", a, b, c)
+		t.Errorf("ReadDir returned %v, %v and %v; want links to the directory a, to a file of 5 bytes and to nothing",
+			a, b, c)
 	}
 	synced := func() (names []string) {
 		must(t, l.forEachBelow(dir, func(name string) error {

@@ -78,7 +78,7 @@ func TestGaveUp(t *testing.T) {
 `
 	for device, want := range map[string]bool{"254:0": false, "7:0": true, "7:1": false, "7": false} {
 		if got := hasStoppedWriting(mounts, device); got != want {
-			t.Errorf("%s: %v", device, got)
+			t.Errorf("hasStoppedWriting(%s) = %v, want %v", device, got, want)
 		}
 	}
 }

@@ -151,7 +151,7 @@ func checkChanges(t *testing.T, over *vfs.Overlay, base, now vfs.FS) {
 			t.Fatalf("%s: %+v, and it is there: %v", name, c, isErr == nil)
 		}
 		if listed && isErr == nil && c.Dir != is.IsDir() {
-			t.Fatalf("%s: %+v", name, c)
+			t.Fatalf("the change of %s is %+v, want Dir = %t", name, c, is.IsDir())
 		}
 	}
 	for name := range told {

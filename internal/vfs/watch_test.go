@@ -48,7 +48,7 @@ func TestWatchReportsHangingCall(t *testing.T) {
 				t.Fatal(err)
 			}
 			if stall.Operation+" "+stall.Path != c.want || stall.Age != c.limit+time.Second {
-				t.Errorf("got %+v", stall)
+				t.Errorf("the watch reports %+v, want %q with the age %v", stall, c.want, c.limit+time.Second)
 			}
 			if late, found := watch.Advance(time.Hour); found {
 				t.Errorf("reported after its return: %+v", late)
@@ -65,10 +65,10 @@ func TestWatchReportsOldestCall(t *testing.T) {
 	watch.Advance(time.Second)
 	vfs.BeginRead(watch, "/second")
 	if stall, _ := watch.Advance(time.Minute); stall.Path != "/first" {
-		t.Errorf("got %+v", stall)
+		t.Errorf("the watch reports %+v, want the oldest open call, on /first", stall)
 	}
 	first.End()
 	if stall, _ := watch.Advance(0); stall.Path != "/second" {
-		t.Errorf("got %+v", stall)
+		t.Errorf("after the first call has ended, the watch reports %+v, want the call on /second", stall)
 	}
 }

@@ -110,7 +110,8 @@ func TestEverySubset(t *testing.T) {
 	must(t, err)
 	// size 1024: 4 states; size 1536: 4 times (zeros or new).
 	if !done || len(seen) != 12 || !seen["1536 97 98 0"] || !seen["1024 98 97"] {
-		t.Fatalf("%v %d %v", done, len(seen), seen)
+		t.Fatalf("EachCrash visited %d states (finished: %v): %v; "+
+			"want all 12, with \"1536 97 98 0\" and \"1024 98 97\"", len(seen), done, seen)
 	}
 	write(t, f, fill(15*512, 'c'), 0)
 	if done, err := m.EachCrash(14, nil); done || err != nil {
@@ -130,7 +131,7 @@ func TestFragmentVersions(t *testing.T) {
 	})
 	must(t, err)
 	if fmt.Sprint(seen) != "map[aa:true ba:true bc:true]" { // a sector is written atomically: never "ac"
-		t.Fatal(seen)
+		t.Fatalf("after a crash, the file begins with one of %v, want aa, ba and bc", seen)
 	}
 }
 
@@ -202,7 +203,8 @@ func TestSynchronousWriteLeavesOthersPending(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	want := append(fill(512, 'a'), fill(512, 'c')...)
 	if got := readContent(t, m.CrashMode(rng, None), "/d/f"); !bytes.Equal(got, want) {
-		t.Fatalf("got %q", got[510:514])
+		t.Fatalf("after the crash, the bytes around the sector boundary are %q, "+
+			"want only the synchronous write: 512 of a, then 512 of c", got[510:514])
 	}
 	must(t, f.Truncate(100))
 	write(t, s, []byte("d"), 2000)
@@ -251,7 +253,7 @@ func TestRenameBetweenDirectories(t *testing.T) {
 	_, err := m.EachCrash(14, func(c *Mem) error { seen[fmt.Sprint(c.Files())] = true; return nil })
 	must(t, err)
 	if fmt.Sprint(seen) != "map[[/a/x /b/x]:true [/b/x]:true]" {
-		t.Fatal(seen)
+		t.Fatalf("after a crash, the sets of files are %v, want /b/x with and without /a/x", seen)
 	}
 }
 
@@ -295,11 +297,11 @@ func TestDamageAtRest(t *testing.T) {
 	c := m.CrashClone(nil)
 	must(t, m.Flip("/d/f", 3, 1))
 	if got := readContent(t, m.CrashClone(nil), "/d/f"); string(got) != "aaa`aaaaaa" {
-		t.Fatalf("%q", got)
+		t.Fatalf("after Flip and a crash, the file has %q, want \"aaa`aaaaaa\"", got)
 	}
 	must(t, m.SetBytes("/d/f", []byte("short")))
 	if got := readContent(t, m.CrashClone(nil), "/d/f"); string(got) != "short" {
-		t.Fatalf("%q", got)
+		t.Fatalf("after SetBytes and a crash, the file has %q, want \"short\"", got)
 	}
 	if got := readContent(t, c, "/d/f"); !bytes.Equal(got, fill(10, 'a')) {
 		t.Fatalf("damage reached an older clone: %q", got)

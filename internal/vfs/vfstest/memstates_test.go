@@ -135,7 +135,7 @@ func TestStatesRough(t *testing.T) {
 	} {
 		got, err := s.Image(func(i int) bool { return c.keep[i] }, c.rough).Bytes("/f")
 		if err != nil || string(got) != c.want {
-			t.Errorf("%+v: %q, %v", c, got, err)
+			t.Errorf("keeping %v with the damage %+v gives %q, %v; want %q", c.keep, c.rough, got, err, c.want)
 		}
 	}
 	if !s.IsSector(1) || s.IsSector(0) {
