@@ -38,7 +38,7 @@ func BenchmarkVerify(b *testing.B) {
 	d := newLongLog(b, 10_000).dir()
 	for b.Loop() {
 		if sum, found, err := d.Verify(false); err != nil || len(found) > 0 || sum.Applied != 10_004 {
-			b.Fatal(sum, found, err)
+			b.Fatalf("Verify returned %+v, %v, %v; want 10004 applied entries and no findings", sum, found, err)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func BenchmarkReplay(b *testing.B) {
 		r, err := l.dir().Replay(ReplayOptions{})
 		replay += time.Since(began)
 		if err != nil || r.At.Index != l.last {
-			b.Fatal(r, err)
+			b.Fatalf("Replay returned %+v, %v; want it to reach index %d", r, err, l.last)
 		}
 		disk := l.fs.Kill()
 		began = time.Now()

@@ -89,7 +89,8 @@ func TestCompare(t *testing.T) {
 		switch d := got.Divergence; {
 		case (d == nil) != (c.what == ""), d != nil &&
 			(d.Kind != c.what || d.Index != c.index || d.Suspect != c.suspect):
-			t.Errorf("%s: %+v", name, d)
+			t.Errorf("%s: Compare found the divergence %+v, "+
+				"want the kind %q (none if empty) at index %d with the suspect %q", name, d, c.what, c.index, c.suspect)
 		case !strings.Contains(strings.Join(got.Notes, "\n"), c.note), c.note == "" && len(got.Notes) > 0:
 			t.Errorf("%s: notes %q", name, got.Notes)
 		}

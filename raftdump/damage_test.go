@@ -121,7 +121,7 @@ func TestWholeFiles(t *testing.T) {
 		t.Helper()
 		after, found, err := l.dir().Verify(true)
 		if err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatalf("%s: Verify failed: %v", what, err)
 		}
 		if len(found) == 0 && *after != *before {
 			t.Errorf("%s: nothing is reported, and %+v became %+v", what, before, after)

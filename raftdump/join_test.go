@@ -23,10 +23,10 @@ func TestJoinedMember(t *testing.T) {
 		sum, found, err := l.dir().Verify(true)
 		must(t, err)
 		for i := range found {
-			t.Error(formatFinding(&found[i]))
+			t.Errorf("Verify of a sound member reports %s, want no finding", formatFinding(&found[i]))
 		}
 		if sum.Commit != commit || sum.Applied != commit || sum.Hash == "" {
-			t.Errorf("%+v", sum)
+			t.Errorf("Verify returned %+v, want index %d committed and applied, and a hash", sum, commit)
 		}
 		l.restart()
 	}

@@ -48,7 +48,9 @@ func TestDumpAndVerifyKafka(t *testing.T) {
 		if err != nil || min(sum.Damaged, 1) != damaged || !strings.Contains(got, "LEADER_CHANGE") ||
 			!strings.Contains(got, "partition-change") || strings.Contains(got, "stored_key") ||
 			strings.Contains(got, "cannot be decoded") {
-			t.Errorf("%s: %+v, %v:\n%s", path, sum, err, got)
+			t.Errorf("Dump of %s returned %+v, %v and printed\n%s\nwant damage: %t, "+
+				"a LEADER_CHANGE and a partition-change, and no stored_key or undecodable record",
+				path, sum, err, got, damaged > 0)
 		}
 		if findings, _ := k.Verify(true); len(findings) != damaged {
 			t.Errorf("%s has %d findings, want %d", path, len(findings), damaged)
