@@ -168,7 +168,7 @@ func TestApplyAndUndo(t *testing.T) {
 	list, err := Location{FS: m, Dir: root}.List()
 	must(t, err)
 	if len(list) != 1 || list[0].State != datadir.RepairApplied || list[0].Verb != "test" {
-		t.Fatalf("%+v", list)
+		t.Fatalf("List returned %+v, want one applied repair with the verb \"test\"", list)
 	}
 }
 

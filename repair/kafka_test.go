@@ -146,7 +146,8 @@ func TestKafkaLossAboveCheckpoints(t *testing.T) {
 	appendUnclean(t, m, raw)
 	corruptText(t, m, kafkaSegment(root, 10), "value-20.")
 	if p := newPlan(t, m, PlanRepair); p.LossTotal != 1 || p.Loss[0].Acknowledged != finding.AckUnknown {
-		t.Errorf("%+v", p.Loss)
+		t.Errorf("the plan loses %d records, %+v; want 1, of which it is unknown whether it was acknowledged",
+			p.LossTotal, p.Loss)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestRepairLostRange(t *testing.T) {
 	p, n := repairAndStart(t, m, PlanRepair)
 	wantLoss(t, p, all, n.read("t", 0), 12, 13)
 	if len(p.NeedsAccept) != 1 {
-		t.Fatalf("%+v", p)
+		t.Fatalf("the plan needs consent to %q, want one loss; the plan is %+v", p.NeedsAccept, p)
 	}
 	if got := n.read("t", 1); !slices.Equal(got, other) {
 		t.Fatalf("the other partition has %d records", len(got))

@@ -236,7 +236,7 @@ func TestHardStateSound(t *testing.T) {
 		t.Fatalf("one good copy: %v", err)
 	}
 	if r := raftReport(t, left); r.Damage != nil {
-		t.Fatal(r.Damage)
+		t.Fatalf("with one intact copy of the hard state, the Raft report has the damage %v, want none", r.Damage)
 	}
 }
 

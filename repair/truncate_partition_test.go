@@ -128,7 +128,8 @@ func TestTruncateGroupOffsets(t *testing.T) {
 	if len(p.GroupOffsets) != 2 || p.GroupOffsets[0].Group != "moved" || p.GroupOffsets[0].Offset != 10 ||
 		*p.GroupOffsets[0].Remaining != 7 ||
 		p.GroupOffsets[1].Group != "new" || p.GroupOffsets[1].Remaining != nil {
-		t.Fatalf("%+v", p.GroupOffsets)
+		t.Fatalf("the plan changes the group offsets %+v, "+
+			"want the group moved from 10 to 7, and the group new without an offset", p.GroupOffsets)
 	}
 	if !errors.Is(apply(m, p), ErrRefused) {
 		t.Fatal("acknowledged offsets were discarded without --accept-loss")
@@ -139,6 +140,7 @@ func TestTruncateGroupOffsets(t *testing.T) {
 	corruptText(t, m, root+"/topics/"+metadata.OffsetsTopic+"-0/"+segment.Log.Name(0), "new")
 	if damaged := newPlan(t, m, PlanRepair).GroupOffsets; len(damaged) != 1 || !damaged[0].Unverified ||
 		p.GroupOffsets[0].Unverified {
-		t.Fatalf("%+v", damaged)
+		t.Fatalf("the group offsets are %+v with the damage and %+v without it, "+
+			"want one, unverified only with the damage", damaged, p.GroupOffsets)
 	}
 }

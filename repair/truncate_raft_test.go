@@ -27,7 +27,9 @@ func TestTruncateRaft(t *testing.T) {
 	if p.LossTotal != 2 || p.Loss[0].First != int64(index) || p.Loss[0].What != "Raft entries" ||
 		p.Loss[0].Acknowledged != finding.AckYes ||
 		len(p.NeedsAccept) != 1 {
-		t.Fatalf("%+v %q", p.Loss, p.NeedsAccept)
+		t.Fatalf("the plan loses %d in total, %+v, and needs consent to %q; "+
+			"want 2 acknowledged Raft entries from index %d, and one consent",
+			p.LossTotal, p.Loss, p.NeedsAccept, index)
 	}
 	if now := n.Raft(); now.Term <= before.Term+1 { // startup alone raises the term by one
 		t.Fatalf("term %d after removing committed entries in term %d", now.Term, before.Term)

@@ -93,7 +93,7 @@ func TestTruncateBehindCheckpoint(t *testing.T) {
 	_, inv := batchLSNs(t, left, "t")
 	p, n := repairAndStart(t, left, func(d *Draft) error { return TruncateWAL(d, inv.First) })
 	if p.LossTotal != 10 {
-		t.Fatalf("%+v", p.Loss)
+		t.Fatalf("the plan loses %d records, %+v; want the 10 after the checkpoint", p.LossTotal, p.Loss)
 	}
 	if got := n.read("t", 0); !slices.Equal(got, all[:20]) {
 		t.Fatalf("%d records are served", len(got))
@@ -210,7 +210,8 @@ func TestTruncateTail(t *testing.T) {
 	p, n := repairAndStart(t, left, TruncateTail)
 	// The missing part of the file may have held further write groups.
 	if p.LossTotal != finding.LossUnknown || p.Loss[0].Count != 2 || p.Loss[0].Acknowledged != finding.AckUnknown {
-		t.Fatalf("%+v", p)
+		t.Fatalf("the plan is %+v, "+
+			"want an unknown total loss that begins with 2 records that may have been acknowledged", p)
 	}
 	if got := n.read("t", 0); !slices.Equal(got, all) {
 		t.Fatalf("%d records are served", len(got))
@@ -244,7 +245,8 @@ func TestTruncateTorn(t *testing.T) {
 	} {
 		p, n := repairAndStart(t, left.Kill(), verb)
 		if p.LossTotal != 2 || p.Loss[0].Acknowledged != finding.AckNo || len(p.NeedsAccept) != 0 {
-			t.Fatalf("%+v", p.Loss)
+			t.Fatalf("the plan loses %d records, %+v, and needs consent to %q; "+
+				"want 2 unacknowledged records and no consent", p.LossTotal, p.Loss, p.NeedsAccept)
 		}
 		if got := n.read("t", 0); !slices.Equal(got, all) {
 			t.Fatalf("%d records are served", len(got))

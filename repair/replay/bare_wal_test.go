@@ -126,7 +126,7 @@ func TestBareWALStatesLosses(t *testing.T) {
 	} {
 		s, err := openBareWAL(c.disk, FindBareWAL(c.disk, c.paths))
 		if err != nil {
-			t.Fatal(name, err)
+			t.Fatalf("%s: openBareWAL failed: %v", name, err)
 		}
 		var read, lost []int64
 		err = s.bare.eachBatch(func(_ logstate.Identity, h *batch.Header, _ []byte) error {

@@ -121,7 +121,8 @@ func TestToClusterOthersWrite(t *testing.T) {
 		if !strings.Contains(strings.Join(report.Notes, "\n"),
 			"orders-0 of the target: other producers wrote to it during the replay, at 1 offset between") ||
 			report.Partitions[0].Others != 1 {
-			t.Errorf("%q, %+v", report.Notes, report.Partitions)
+			t.Errorf("the replay reports the notes %q and the partitions %+v, "+
+				"want both to show 1 offset of other producers in orders-0", report.Notes, report.Partitions)
 		}
 		for _, p := range report.Partitions {
 			name := logstate.DirName(p.Topic, p.Partition)

@@ -189,7 +189,8 @@ func TestToCluster(t *testing.T) {
 		}
 		again, err := ToCluster(context.Background(), o)
 		if err != nil || !again.Finished || !again.Resumed || again.Sent != 0 || again.Records != report.Records {
-			t.Errorf("%+v, %v", again, err)
+			t.Errorf("the second replay returned %+v, %v; "+
+				"want it resumed and finished, with %d records and nothing sent", again, err, report.Records)
 		}
 		checkTarget(t, c, "copy.", want)
 		if !reflect.DeepEqual(before, readTree(t, disk, root)) {
@@ -285,7 +286,8 @@ func TestToClusterRefuses(t *testing.T) {
 		}
 		if !strings.Contains(strings.Join(report.Notes, "\n"), "overwrites the record timestamps") ||
 			report.Partitions[0].Rewritten == 0 {
-			t.Errorf("%+v", report)
+			t.Errorf("the replay reports %+v, "+
+				"want rewritten records and a note that the target overwrites the timestamps", report)
 		}
 
 		// A resume file is rejected for a different selection of topics, a different target, or a recreated topic.
@@ -396,7 +398,7 @@ func TestContent(t *testing.T) {
 	}
 	c.finish(nil)
 	if c.Control != 3 || c.Aborted != 3 || c.Open != 1 || c.Batches != 4 || c.Rewritten != 2 {
-		t.Errorf("%+v", c)
+		t.Errorf("the counts are %+v, want Control 3, Aborted 3, Open 1, Batches 4 and Rewritten 2", c)
 	}
 	var keys []string
 	for _, raw := range batches {
@@ -412,12 +414,13 @@ func TestContent(t *testing.T) {
 		got, err := batch.Check(out) // as the broker checks what is produced
 		if err != nil || got.IsTransactional() || got.Count != count || got.ProducerID != 9 || got.BaseSequence != 5 ||
 			got.Codec() != batch.LZ4 {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("the prepared batch has the header %+v, %v; "+
+				"want %d records in LZ4, of producer 9 at sequence 5, outside a transaction", got, err, count)
 		}
 		err = batch.Records(out, 1<<20, func(r batch.Record) error {
 			keys = append(keys, string(r.Key))
 			if len(r.Headers) != 1 || string(r.Headers[0].Value) != string(r.Key) {
-				t.Errorf("%+v", r)
+				t.Errorf("the prepared record is %+v, want one header whose value is the key", r)
 			}
 			return nil
 		})

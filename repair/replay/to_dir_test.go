@@ -196,7 +196,7 @@ func (n *node) hashes() map[string]string {
 				err = batch.Each(raw, func(h batch.Header, one []byte) error { return d.add(&h, one) })
 			}
 			if err != nil {
-				n.t.Fatal(p.Topic, p.Partition, at, err)
+				n.t.Fatalf("reading %s-%d at offset %d: %v", p.Topic, p.Partition, at, err)
 			}
 		}
 		out[l.Name()] = fmt.Sprintf("[%d,%d) %s", l.LocalStart(), l.HighWatermark(), d.hex())
@@ -314,7 +314,7 @@ func checkReport(t *testing.T, r *DirReport, lsn wal.LSN, want map[string]string
 		t.Errorf("metadata %+v, the node had index %d and %d topics", r.Metadata, image.Index, len(image.Topics))
 	}
 	if len(r.Lost) != 0 || r.Different != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("the replay reports the losses %+v and %d different partitions, want none", r.Lost, r.Different)
 	}
 }
 
@@ -354,14 +354,14 @@ func TestToDirRefuses(t *testing.T) {
 	var damage *DamageError
 	_, err := ToDir(DirOptions{FS: disk, Dir: root, Out: outRoot})
 	if !errors.As(err, &damage) || len(damage.Lost) != 1 || damage.Lost[0].Last < damage.Lost[0].First {
-		t.Fatalf("%v", err)
+		t.Fatalf("ToDir of a corrupt log returned %v, want a DamageError with one bounded range of lost offsets", err)
 	}
 	if there, _ := vfs.Exists(disk, outRoot); there {
 		t.Error("something was left behind")
 	}
 	report, err := ToDir(DirOptions{FS: disk, Dir: root, Out: outRoot, SkipDamaged: true})
 	if err != nil || len(report.Lost) != 1 {
-		t.Errorf("%+v, %v", report, err)
+		t.Errorf("ToDir with SkipDamaged returned %+v, %v; want one loss", report, err)
 	}
 }
 

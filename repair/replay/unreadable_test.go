@@ -95,7 +95,7 @@ func salvageUnreadable(t *testing.T, disk *vfstest.Mem, bad badRange, ends map[s
 		t.Fatal(err)
 	}
 	if len(report.Unreadable) == 0 || report.Different > 0 || report.Torn > 0 {
-		t.Errorf("%+v", report)
+		t.Errorf("ToDir with SkipDamaged reports %+v, want unreadable files, and nothing different or torn", report)
 	}
 	accounted := map[string]int64{}
 	for _, p := range report.Partitions {

@@ -21,7 +21,7 @@ func newNodes(t *testing.T) (nodes []*Node) {
 	apply := func(command proto.Message) {
 		data, err := proposer.Encode(1, command)
 		if err := errors.Join(err, state.Apply(state.Image().Index+1, data).Err); err != nil {
-			t.Fatalf("%T: %v", command, err)
+			t.Fatalf("applying the command %T: %v", command, err)
 		}
 	}
 	id := func(n int32) []byte { return append(make([]byte, 15), byte(n)) }

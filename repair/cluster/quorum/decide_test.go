@@ -34,7 +34,7 @@ func fiveNodeMetadata(t *testing.T) *metadata.State {
 			t.Fatal(err)
 		}
 		if r := s.Apply(s.Image().Index+1, data); r.Err != nil || len(r.Rejected) > 0 {
-			t.Fatalf("%T: %v %v", body, r.Err, r.Rejected)
+			t.Fatalf("applying the command %T returned %v and rejected %v, want neither", body, r.Err, r.Rejected)
 		}
 	}
 	apply(&metapb.InitCluster{ClusterId: "c"})
@@ -99,7 +99,8 @@ func TestFates(t *testing.T) {
 	r := mustPlan(t, newSurvivor(t, s, 3, 2, 90), newSurvivor(t, s, 4, 3, 50))
 	if r.Survivors[0].Node != 4 || len(r.Survivors) != 2 || len(r.LostMembers) != 3 || r.Term != 4 || r.Index <= 90 ||
 		r.Epoch != 1 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("the recovery is %+v, "+
+			"want 2 survivors with node 4 first, 3 lost members, term 4, an index above 90 and epoch 1", r)
 	}
 	after := metadata.New()
 	if err := after.Restore(r.Metadata); err != nil {
@@ -131,7 +132,8 @@ func TestLongestCopy(t *testing.T) {
 	a, b := newSurvivor(t, s, 2, 2, 90), newSurvivor(t, s, 3, 2, 90)
 	b.Partitions[1].End = 12
 	if f := mustPlan(t, a, b).Partitions[2]; f.Topic != "whole" || f.Leader != 3 || f.End != 12 || f.Unclean {
-		t.Fatalf("%+v", f)
+		t.Fatalf("the third partition of the plan is %+v, want the topic whole, led cleanly by node 3 and ending at 12",
+			f)
 	}
 	a.Partitions[1].Epoch = 1
 	if f := mustPlan(t, a, b).Partitions[2]; f.Leader != 2 || f.End != 10 {
@@ -158,7 +160,7 @@ func TestRefused(t *testing.T) {
 	} {
 		if _, err := New(c.all, [16]byte{9}, time.Now(), "test"); !errors.Is(err, ErrRefused) ||
 			!strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: New returned %v, want ErrRefused with %q", name, err, c.want)
 		}
 	}
 	damaged = at(5)
@@ -180,7 +182,7 @@ func TestFiles(t *testing.T) {
 	r.Before = nil
 	r.ISRs = 0
 	if again, err := LoadRecovery(vfs.OS, name); err != nil || !reflect.DeepEqual(again, r) {
-		t.Fatalf("%v\n%+v\n%+v", err, again, r)
+		t.Fatalf("LoadRecovery returned %v and\n%+v\nwant what was saved:\n%+v", err, again, r)
 	}
 	if err := r.Save(vfs.OS, name); err == nil {
 		t.Fatal("an existing file was overwritten")

@@ -66,7 +66,8 @@ func TestEmptySurvivorDoesNotLead(t *testing.T) {
 	empty.Partitions = nil
 	p := recoveredImage(t, mustPlan(t, damaged, empty)).Topics["new"].Partitions[1]
 	if p.Leader != 3 || !slices.Equal(p.ISR, []int32{3}) || !slices.Contains(p.Replicas, 4) {
-		t.Errorf("%+v", p)
+		t.Errorf("the recovered partition is %+v, "+
+			"want node 3 as the leader and only member of the ISR, and node 4 as a replica", p)
 	}
 }
 

@@ -270,7 +270,7 @@ func TestCommittedBranchIsImported(t *testing.T) {
 	must(t, vfs.WriteFile(disk, "/kafka1/replication-offset-checkpoint", []byte("0\n1\nempty 0 2\n")))
 	importAll(t, disk, false, brokers[:2]...)
 	if got := describeLog(t, disk, "empty-0"); got != "0=a 1=b" {
-		t.Errorf("got %s", got)
+		t.Errorf("the imported log has %s, want the committed branch 0=a 1=b", got)
 	}
 }
 
@@ -338,7 +338,8 @@ func TestWithoutKraftLog(t *testing.T) {
 		n := startNode(t, disk)
 		if got := fmt.Sprint(report.Topics, n.Image().Topics["compacted"].Configs); got !=
 			"12 map[cleanup.policy:delete retention.bytes:-1 retention.ms:-1]" {
-			t.Errorf("got %s", got)
+			t.Errorf("the number of imported topics and the settings of the topic compacted are %s, "+
+				"want 12, and the policy delete with unlimited retention", got)
 		}
 		compareWithExpected(t, disk, n)
 	})

@@ -142,7 +142,7 @@ func TestSecondHistoryIsLeftOut(t *testing.T) {
 	beginNewHistory(t, disk, brokers[2])
 	if report := importAll(t, disk, false, brokers...); report.ACLs == 0 ||
 		!strings.Contains(fmt.Sprint(report.Notes), "none of the topics") {
-		t.Errorf("got %+v", report)
+		t.Errorf("the import reports %+v, want ACLs, and a note that one metadata log has none of the topics", report)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestRestorableSnapshotIsUsed(t *testing.T) {
 	must(t, errors.Join(disk.Rename(dir+"/"+segment.Log.Name(0), dir+"/"+segment.Log.Name(log.End)),
 		vfs.WriteFile(disk, dir+"/"+kraft.SnapshotName(log.End, log.Epoch), content)))
 	if report := importAll(t, disk, false, brokers[0]); report.ACLs == 0 {
-		t.Errorf("got %+v", report)
+		t.Errorf("the import reports %+v, want the ACLs of the snapshot", report)
 	}
 }
 

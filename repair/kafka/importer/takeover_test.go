@@ -23,7 +23,7 @@ func TestRegisteredBrokers(t *testing.T) {
 		topic := &kraft.Topic{Partitions: []kraft.Partition{{Replicas: c.replicas}}}
 		err := im.checkRegisteredBrokers(map[string]*sourceTopic{"orders": {Topic: topic}})
 		if !strings.HasSuffix(fmt.Sprint(err), c.want) {
-			t.Errorf("%+v: got %v", c, err)
+			t.Errorf("case %+v: checkRegisteredBrokers returned %v, want it to end in %q", c, err, c.want)
 		}
 	}
 }

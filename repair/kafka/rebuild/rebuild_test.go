@@ -224,7 +224,8 @@ func TestEmptyDiskIsFormatted(t *testing.T) {
 	meta, err := kafkadir.ReadMeta(c.disk, dirOf(3))
 	if err != nil || !meta.KRaft || meta.NodeID != 3 || meta.ClusterID != r.ClusterID ||
 		meta.DirectoryID == [16]byte{} {
-		t.Errorf("got %+v, %v", meta, err)
+		t.Errorf("ReadMeta of the formatted disk = %+v, %v; want KRaft node 3 of cluster %s with a directory ID",
+			meta, err, r.ClusterID)
 	}
 }
 
@@ -302,7 +303,7 @@ func TestChangedDirectoryIsStale(t *testing.T) {
 	c.must(err)
 	c.must(vfs.WriteFile(c.disk, dirOf(3)+"/headers-0/"+segment.Log.Name(999), []byte("x")))
 	if _, err := c.plan(dirOf(3), r); !errors.Is(err, repair.ErrStale) {
-		t.Errorf("got %v", err)
+		t.Errorf("planning for a changed directory returned %v, want %v", err, repair.ErrStale)
 	}
 }
 

@@ -85,7 +85,7 @@ func TestSettingsInZooKeeper(t *testing.T) {
 		got, err := takeOverWith(t, disk, "zookeeper.connect="+address)
 		if err != nil {
 			if !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%s: %v", c.name, err)
+				t.Errorf("%s: the takeover failed with %v, want %q", c.name, err, c.want)
 			}
 			continue
 		}
