@@ -9,6 +9,6 @@ import (
 func TestScopeOfListenerOnAllInterfaces(t *testing.T) {
 	node := &stats.Snapshot{Kafka: ":9092 127.0.0.1:9093", Advertised: "db1:9092"}
 	if got := (Selection{}).scope(node).Bootstrap; got != node.Advertised {
-		t.Errorf("got %q", got)
+		t.Errorf("the bootstrap address of the scope is %q, want the advertised %q", got, node.Advertised)
 	}
 }

@@ -53,12 +53,14 @@ func TestFleet(t *testing.T) {
 		f := NewClusterSource(adminapi.AccessConfig{Dial: w.Host().Dial}, cluster.Nodes[1].Admin)
 		s := f.Poll(context.Background(), PollRequest{})
 		if len(s.Nodes) != 3 || s.Overview.Node.NodeID != 2 {
-			t.Fatalf("%+v", s.Nodes)
+			t.Fatalf("Poll returned the nodes %+v and the overview %+v, want 3 nodes and the overview of node 2",
+				s.Nodes, s.Overview)
 		}
 		for i, m := range s.Nodes {
 			if m.ID != int32(i+1) || m.State != adminv1.Serving || m.DiskFree != int64(100+i) || m.LeaderCount != i ||
 				m.Err != "" {
-				t.Errorf("%+v", m)
+				t.Errorf("Poll returned the node %+v, "+
+					"want node %d serving without an error, with %d bytes free and %d leaders", m, i+1, 100+i, i)
 			}
 		}
 		if s = f.Poll(context.Background(), PollRequest{}); s.Nodes[0].Produced == nil {
@@ -237,7 +239,8 @@ func TestClusterRate(t *testing.T) {
 	add(8000, samples(10, 6000, 8000), nil)
 	s := h.ClusterRate(func(s *adminv1.Sample) uint64 { return s.Requests })
 	if s.Max() != 15 || s.Last() != 10 || h.NewestSampleTimes()[2] != 4000 {
-		t.Errorf("%v", s[len(s)-5:])
+		t.Errorf("ClusterRate has the maximum %v and ends in %v, and the newest sample of node 2 is from %d; "+
+			"want 15, a last rate of 10, and 4000", s.Max(), s[len(s)-5:], h.NewestSampleTimes()[2])
 	}
 }
 

@@ -55,7 +55,7 @@ func TestHistory(t *testing.T) {
 		h.Add(s)
 	}
 	if a := h.APIs(); len(a) != 1 || a[0].Rate != 20 {
-		t.Errorf("%+v", a)
+		t.Errorf("APIs() = %+v, want one API with the rate 20", a)
 	}
 	h.Add(&Snapshot{At: time.Unix(106, 0), Err: "refused"})
 	h.Add(&Snapshot{At: time.Unix(118, 0), Err: "refused"})
@@ -156,7 +156,8 @@ func TestHTTP(t *testing.T) {
 		if s.Err != "" || s.Failed != "" || s.Topics.Items[0].Name != "t" || s.Samples[0].Time != 3 ||
 			s.Groups != nil ||
 			s.Overview.State != adminv1.Serving {
-			t.Errorf("%+v", s)
+			t.Errorf("PollNode returned %+v, "+
+				"want a serving node with the topic t, a sample at time 3, no groups and no error", s)
 		}
 		if len(queries) != 4 || queries["/admin/v1/topics"] != "filter=x+y&limit=5&offset=10&sampled=true&sort=-size" ||
 			queries["/admin/v1/history"] != "sampled=true&since=2" {
@@ -165,16 +166,17 @@ func TestHTTP(t *testing.T) {
 		requests = make(chan [2]string, 10)
 		if s := PollNode(context.Background(), h, PollRequest{Events: &Query{}}); s.Err != "" ||
 			!strings.Contains(s.Failed, "no such thing") {
-			t.Errorf("%+v", s)
+			t.Errorf("when a list fails, PollNode returns Err %q and Failed %q, "+
+				"want only Failed, with \"no such thing\"", s.Err, s.Failed)
 		}
 		responses["/admin/v1/overview"] = `<html>`
 		if s := PollNode(context.Background(), h, PollRequest{}); !strings.Contains(s.Err,
 			"is not a chronik admin endpoint") {
-			t.Errorf("%+v", s)
+			t.Errorf("PollNode of an HTML page returned the error %q, want \"is not a chronik admin endpoint\"", s.Err)
 		}
 		server.Close()
 		if s := PollNode(context.Background(), h, PollRequest{}); s.Err != "connection refused" {
-			t.Errorf("%+v", s)
+			t.Errorf("PollNode of a closed server returned the error %q, want \"connection refused\"", s.Err)
 		}
 	})
 }
@@ -191,7 +193,7 @@ func TestRecording(t *testing.T) {
 	}
 	played, err := ReadRecording(&to)
 	if err != nil || r.Err != nil {
-		t.Fatal(err, r.Err)
+		t.Fatalf("ReadRecording returned %v and the recorder has the error %v, want neither", err, r.Err)
 	}
 	for i := range 3 {
 		got, err1 := json.Marshal(played.Poll(context.Background(), PollRequest{}))

@@ -28,7 +28,7 @@ func TestOfflinePartitionsAreCountedOnce(t *testing.T) {
 	}
 	c := &Cluster{View: byNode[2].node().Cluster}
 	if got := c.mergeDiagnostics(nil, byNode); len(got) != 1 || got[0].Text != "2 are offline." {
-		t.Errorf("%+v", got)
+		t.Errorf("mergeDiagnostics returned %+v, want only \"2 are offline.\"", got)
 	}
 }
 
@@ -44,7 +44,8 @@ func TestNodeThatIsStartingNeedsNoStart(t *testing.T) {
 	c := &Cluster{View: byNode[1].node().Cluster}
 	got := c.mergeDiagnostics([]NodeStatus{{ID: 1}, {ID: 2, Fenced: true, State: adminv1.Recovering}, {ID: 3}}, byNode)
 	if len(got) != 1 || got[0].Text != "Node 2 is down." || got[0].Next.String() != "wait for the startup of node 2" {
-		t.Errorf("%+v", got)
+		t.Errorf("mergeDiagnostics returned %+v, want only that node 2 is down, with the step to wait for its startup",
+			got)
 	}
 }
 

@@ -20,7 +20,7 @@ func TestTrackHasGaps(t *testing.T) {
 	}
 	s := h.Track(Track{Metric: Lag})
 	if got := fmt.Sprint(s[len(s)-s.Age():]); got != "[5 NaN 0 NaN NaN NaN 7]" {
-		t.Errorf("got %s", got)
+		t.Errorf("the track of the lag is %s, want [5 NaN 0 NaN NaN NaN 7]", got)
 	}
 	h.Add(&Snapshot{At: time.Unix(2000, 0), Overview: &adminv1.Overview{}})
 	if len(h.tracks) > 0 {
