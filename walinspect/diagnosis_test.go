@@ -55,11 +55,12 @@ func TestDenied(t *testing.T) {
 		found, sum := walinspect.Verify(t, &deniedFS{walinspect.KafkaFixture(t, 18, true), path}, "/kafka",
 			walinspect.Default)
 		if sum.Verdict != finding.NoAccess || len(found) == 0 {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("with %s denied, Verify returned %+v and the findings %+v, want the verdict %s and a finding",
+				path, sum, found, finding.NoAccess)
 		}
 		for _, f := range found {
 			if f.Verdict != finding.NoAccess {
-				t.Errorf("%s: %+v", path, f)
+				t.Errorf("with %s denied, Verify found %+v, want the verdict %s", path, f, finding.NoAccess)
 			}
 		}
 	}
@@ -102,7 +103,8 @@ func TestKafkaUnmounted(t *testing.T) {
 	found, sum := walinspect.Verify(t, vfs.OS, dir, walinspect.Default)
 	if len(found) != 2 || found[0].Code != finding.DanglingLink || found[1].Code != finding.DanglingLink ||
 		sum.Verdict != finding.Corrupt {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("Verify returned %+v and the findings %+v, want the verdict corrupt and two dangling links",
+			sum, found)
 	}
 	target, err := walinspect.Open(walinspect.Options{FS: vfs.OS, Path: dir})
 	must(t, err)
@@ -176,7 +178,8 @@ func TestDoctorKafka(t *testing.T) {
 		must(t, err)
 		if d.Next.Line() != "chronik doctor /kafka" || !strings.Contains(d.Diagnosis, "Apache Kafka") ||
 			(code != "" && string(d.Problems[0].Code) != code) {
-			t.Errorf("%s: %+v", code, d)
+			t.Errorf("Diagnose returned %+v, want a diagnosis that names Apache Kafka, "+
+				"the step chronik doctor /kafka, and the first code %q (any if empty)", d, code)
 		}
 	}
 }

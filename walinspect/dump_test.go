@@ -17,6 +17,6 @@ func TestRedactRemovesDecoded(t *testing.T) {
 
 func TestFrameTypes(t *testing.T) {
 	if types := FrameTypes(); !slices.Contains(types, "batch") || !slices.Contains(types, "raft-entry") {
-		t.Errorf("%v", types)
+		t.Errorf("FrameTypes() = %v, want batch and raft-entry among them", types)
 	}
 }

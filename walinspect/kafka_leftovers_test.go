@@ -41,15 +41,16 @@ func TestKafkaLeftovers(t *testing.T) {
 		must(t, m.Rename("/kafka/orders-0", dir))
 		must(t, vfs.WriteFile(m, "/kafka/"+kafkadir.RecoveryPointsFile, nil))
 		if got := dumpValues(t, m, "/kafka", Filter{Topic: "orders"}); len(got) != 18 {
-			t.Errorf("%s: %v", suffix, got)
+			t.Errorf("with the suffix %s, the dump of the topic has %v, want 18 records", suffix, got)
 		}
 		if got := dumpValues(t, m, dir, Filter{}); len(got) != 18 || got[0] != "orders value-0" {
-			t.Errorf("%s: %v", suffix, got)
+			t.Errorf("the dump of %s has %v, want 18 records from \"orders value-0\" on", dir, got)
 		}
 		must(t, m.Flip(filepath.Join(dir, log), 70, 1))
 		if found, sum := verify(t, m, "/kafka", Default); sum.Verdict != want || len(found) != 1 ||
 			!strings.HasSuffix(found[0].File, log) {
-			t.Errorf("%s: %+v %+v", suffix, sum, found)
+			t.Errorf("with the suffix %s, verify returned %+v and the findings %+v, "+
+				"want the verdict %s and one finding in %s", suffix, sum, found, want, log)
 		}
 	}
 }
@@ -64,17 +65,18 @@ func TestKafkaSwap(t *testing.T) {
 	swapped := kafkaOrders + segment.Log.Name(9) + kafkadir.SwapSuffix
 	for _, path := range []string{"/kafka", "/kafka/orders-0"} {
 		if found, sum := verify(t, m, path, Deep); len(found) != 0 || sum.Records != 18 {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("verify of %s returned %+v and the findings %+v, want 18 records and no finding", path, sum, found)
 		}
 	}
 	if got := dumpValues(t, m, swapped, Filter{}); len(got) != 9 || got[0] != "orders value-9" {
-		t.Errorf("%v", got)
+		t.Errorf("the dump of the swap file has %v, want 9 records from \"orders value-9\" on", got)
 	}
 	must(t, m.Flip(swapped, 70, 1))
 	for _, path := range []string{"/kafka", swapped} {
 		if found, sum := verify(t, m, path, Default); sum.Verdict != finding.Corrupt || len(found) != 1 ||
 			!strings.HasSuffix(found[0].File, kafkadir.SwapSuffix) {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("verify of %s returned %+v and the findings %+v, "+
+				"want the verdict corrupt and one finding, in the swap file", path, sum, found)
 		}
 	}
 }
@@ -91,7 +93,7 @@ func TestKafkaSwapOfSeveral(t *testing.T) {
 	must(t, vfs.WriteFile(m, kafkaOrders+segment.Index.Name(0)+kafkadir.SwapSuffix, nil))
 	must(t, vfs.WriteFile(m, kafkaOrders+segment.TimeIndex.Name(0)+kafkadir.SwapSuffix, nil))
 	if _, sum := verify(t, m, "/kafka", Default); sum.Verdict != finding.Clean || sum.Records != 18 {
-		t.Errorf("%+v", sum)
+		t.Errorf("verify returned %+v, want a clean verdict and 18 records", sum)
 	}
 	if got := dumpValues(t, m, "/kafka", Filter{}); len(got) != 18 {
 		t.Errorf("dumped %v", got)
@@ -122,7 +124,7 @@ func TestKafkaFilesAreKnown(t *testing.T) {
 	must(t, err)
 	_, err = target.Scan(func(e *Entry) error {
 		if e.Kind == "unknown" || e.Kind == "" || (e.Kind == "temporary" && !strings.HasSuffix(e.File, ".tmp")) {
-			t.Errorf("%+v", e)
+			t.Errorf("Scan lists %+v, want a known kind, and \"temporary\" only for a .tmp file", e)
 		}
 		return nil
 	})
@@ -135,6 +137,6 @@ func TestKafkaVoidSwap(t *testing.T) {
 	must(t, vfs.WriteFile(m, kafkaOrders+segment.Log.Name(0)+kafkadir.SwapSuffix, nil))
 	must(t, vfs.WriteFile(m, kafkaOrders+segment.Index.Name(0)+kafkadir.CleanedSuffix, nil))
 	if found, sum := verify(t, m, "/kafka", Default); len(found) != 0 || sum.Records != 18 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("verify returned %+v and the findings %+v, want 18 records and no finding", sum, found)
 	}
 }

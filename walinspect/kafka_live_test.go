@@ -40,7 +40,8 @@ func TestKafkaRuns(t *testing.T) {
 		busy := &busyFS{FS: m, name: segment.Log.Name(0), act: func() { act(m) }}
 		if found, sum := verify(t, busy, "/kafka", Default); sum.Verdict != finding.Clean || len(found) != 0 ||
 			busy.act != nil {
-			t.Errorf("%s: %+v %+v", what, sum, found)
+			t.Errorf("while Kafka %s (happened: %t), verify returned %+v and the findings %+v, "+
+				"want a clean verdict and no finding", what, busy.act == nil, sum, found)
 		}
 	}
 }
@@ -56,6 +57,7 @@ func TestKafkaBeginMoves(t *testing.T) {
 	}
 	if found, sum := verify(t, busy, "/kafka", Default); sum.Verdict != finding.Clean || len(found) != 0 ||
 		busy.act != nil {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("while the log start moves (happened: %t), verify returned %+v and the findings %+v, "+
+			"want a clean verdict and no finding", busy.act == nil, sum, found)
 	}
 }

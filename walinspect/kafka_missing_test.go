@@ -129,7 +129,8 @@ func TestKafkaYoung(t *testing.T) {
 		must(t, vfs.WriteFile(m, "/kafka/"+name, nil))
 	}
 	if found, sum := verify(t, m, "/kafka", Deep); len(found) != 0 || sum.Records != 18 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("with empty checkpoint files, verify returned %+v and the findings %+v, "+
+			"want 18 records and no finding", sum, found)
 	}
 }
 
@@ -143,11 +144,13 @@ func TestKafkaWithoutIndexes(t *testing.T) {
 	for _, path := range []string{"/kafka", "/kafka/orders-0"} {
 		if found, sum := verify(t, m, path, Default); len(found) != 1 || sum.Verdict != finding.Clean ||
 			sum.Records != 18 || !strings.Contains(found[0].Evidence, "4 indexes") {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("verify of %s returned %+v and the findings %+v, "+
+				"want a clean verdict, 18 records and one finding about 4 indexes", path, sum, found)
 		}
 	}
 	if found, sum := verify(t, m, kafkaOrders+segment.Log.Name(9), Default); sum.Verdict != finding.Clean ||
 		sum.Records != 9 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("verify of one segment returned %+v and the findings %+v, want a clean verdict and 9 records",
+			sum, found)
 	}
 }

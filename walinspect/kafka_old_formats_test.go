@@ -67,24 +67,24 @@ func TestKafkaOldFormats(t *testing.T) {
 	m := oldKafka(t)
 	found, sum := verify(t, m, "/kafka", Deep)
 	if len(found) != 0 || sum.Records != 27 {
-		t.Fatalf("%+v %+v", sum, found)
+		t.Fatalf("verify returned %+v and the findings %+v, want 27 records and no finding", sum, found)
 	}
 	got := dumpValues(t, m, "/kafka", Filter{})
 	if len(got) != 27 || got[3] != "orders value-3" || got[12] != "orders value-12" || got[26] != "orders value-26" {
-		t.Errorf("%v", got)
+		t.Errorf("the dump has %v, want the 27 values of orders in order", got)
 	}
 	target, err := Open(Options{FS: m, Path: "/kafka"})
 	must(t, err)
 	_, err = target.Stats(StatsOptions{}, func(s *TopicStats) error {
 		if s.Records != 27 || s.Keys.Distinct != 27 {
-			t.Errorf("%+v", s)
+			t.Errorf("Stats reports %+v, want 27 records with 27 distinct keys", s)
 		}
 		return nil
 	})
 	must(t, err)
 	_, err = target.Scan(func(e *Entry) error {
 		if strings.HasSuffix(e.File, ".log") && (e.Note != "" || *e.LastOffset-*e.FirstOffset != 8) {
-			t.Errorf("%+v", e)
+			t.Errorf("Scan lists the segment %+v, want 9 offsets and no note", e)
 		}
 		return nil
 	})
@@ -94,7 +94,8 @@ func TestKafkaOldFormats(t *testing.T) {
 	found, sum = verify(t, m, "/kafka", Default)
 	if len(found) != 1 || sum.Records != 26 || *found[0].FirstOffset != 4 || *found[0].LastOffset != 4 ||
 		found[0].Offset != 4*size || found[0].Length != size {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("with a corrupt message, verify returned %+v and the findings %+v, "+
+			"want 26 records and one finding for offset 4, of %d bytes at byte %d", sum, found, size, 4*size)
 	}
 }
 
@@ -120,7 +121,7 @@ func TestKafkaOldIndexes(t *testing.T) {
 		must(t, m.SetBytes(kafkaOrders+segment.Index.Name(0), c.index))
 		must(t, m.SetBytes(kafkaOrders+segment.TimeIndex.Name(0), c.time))
 		if found, _ := verify(t, m, "/kafka", Default); len(found) != c.want {
-			t.Errorf("%s: %+v", c.what, found)
+			t.Errorf("%s: verify found %+v, want %d findings", c.what, found, c.want)
 		}
 	}
 	// The record with the highest timestamp is not the last one in its batch.
@@ -151,11 +152,13 @@ func TestKafkaPreallocated(t *testing.T) {
 	found, sum := verify(t, m, "/kafka", Default)
 	if sum.Verdict != finding.Clean || len(found) != 1 || !strings.Contains(found[0].Evidence, "zero bytes") ||
 		found[0].Offset != int64(len(text)) || sum.Records != 18 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("verify returned %+v and the findings %+v, "+
+			"want a clean verdict, 18 records and one finding about zero bytes from byte %d", sum, found, len(text))
 	}
 	must(t, m.SetBytes(log, append(text[:2*len(text)/3], make([]byte, 100_000)...))) // the last batch was not written
 	if found, sum := verify(t, m, "/kafka", Default); sum.Verdict != finding.Corrupt ||
 		sum.Findings[finding.Corrupt] != 1 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("without the last batch, verify returned %+v and the findings %+v, "+
+			"want the verdict corrupt and one such finding", sum, found)
 	}
 }

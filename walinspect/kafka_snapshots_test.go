@@ -21,15 +21,16 @@ func TestKraftSnapshots(t *testing.T) {
 	must(t, vfs.WriteFile(m, name, append(logBatch(t, 0), logBatch(t, 3)...)))
 	must(t, vfs.WriteFile(m, "/kafka/"+kafkadir.BootstrapFile, logBatch(t, 0)))
 	if found, sum := verify(t, m, "/kafka", Deep); len(found) != 0 {
-		t.Errorf("%+v %+v", sum, found)
+		t.Errorf("verify of intact snapshots returned %+v and the findings %+v, want no finding", sum, found)
 	}
 	for path, want := range map[string]int{name: 6, "/kafka/" + kafkadir.BootstrapFile: 3} {
 		if got := dumpValues(t, m, path, Filter{}); len(got) != want {
-			t.Errorf("%s: %v", path, got)
+			t.Errorf("the dump of %s has %v, want %d records", path, got, want)
 		}
 		if found, sum := verify(t, m, path, Deep); sum.Records != int64(want) || sum.Target != path ||
 			sum.Verdict != finding.Clean {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("verify of %s returned %+v and the findings %+v, want that target, a clean verdict and %d records",
+				path, sum, found, want)
 		}
 	}
 	for _, kind := range []segment.Kind{segment.Log, segment.Index, segment.TimeIndex} {
@@ -43,7 +44,8 @@ func TestKraftSnapshots(t *testing.T) {
 	for _, path := range []string{"/kafka", strings.TrimSuffix(dir, "/")} {
 		if found, sum := verify(t, m, path, Default); sum.Verdict != finding.Corrupt || len(found) != 1 ||
 			!strings.HasSuffix(name, found[0].File) {
-			t.Errorf("%s: %+v %+v", path, sum, found)
+			t.Errorf("verify of %s returned %+v and the findings %+v, "+
+				"want the verdict corrupt and one finding, in the snapshot", path, sum, found)
 		}
 	}
 	must(t, m.Remove(name))

@@ -216,7 +216,8 @@ func TestKafkaBadRecoveryPoints(t *testing.T) {
 		must(t, fs.SetBytes("/kafka/"+kafkadir.RecoveryPointsFile, []byte(text)))
 		found, sum := verify(t, fs, "/kafka", Default)
 		if len(found) != 1 || found[0].File != kafkadir.RecoveryPointsFile || sum.Verdict != finding.Corrupt {
-			t.Errorf("%q: %s %+v", text, sum.Verdict, found)
+			t.Errorf("with the recovery points %q, the verdict is %s with the findings %+v, "+
+				"want corrupt with one finding in that file", text, sum.Verdict, found)
 		}
 	}
 }
@@ -253,7 +254,7 @@ func TestUnknownPath(t *testing.T) {
 	must(t, vfs.WriteFile(fs, "/x/file.txt", []byte("text")))
 	for _, path := range []string{"/x", "/x/y", "/x/file.txt"} {
 		if _, err := Open(Options{FS: fs, Path: path}); !errors.Is(err, ErrUnknownPath) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("Open(%s) returned %v, want ErrUnknownPath", path, err)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestTimeline(t *testing.T) {
 		for _, b := range l.buckets {
 			records += b.records
 			if b.bytes != 10*b.records {
-				t.Errorf("%s: %+v", name, b)
+				t.Errorf("%s: a bucket is %+v, want 10 bytes per record", name, b)
 			}
 		}
 		peak := l.peak()
@@ -131,7 +131,8 @@ func TestStatsOfKafka(t *testing.T) {
 	rows, sum := runStats(t, fs, "/kafka", StatsOptions{})
 	if len(rows) != 2 || rows[0].Topic != "orders" || rows[1].Topic != "paid" || sum.Verdict != finding.Clean ||
 		sum.Records != 24 || sum.Partitions != 2 || sum.Topics != 2 {
-		t.Fatalf("%+v %+v", rows, sum)
+		t.Fatalf("Stats returned the rows %+v and %+v, "+
+			"want orders and paid, and a clean total of 24 records in 2 partitions of 2 topics", rows, sum)
 	}
 	o, p := &rows[0], &rows[1]
 	if o.Records != 18 || o.Batches != 6 || o.Keys != (Keys{Distinct: 18}) || o.FirstTime != 1000 ||
@@ -172,7 +173,8 @@ func TestStatsGoesOnPastDamage(t *testing.T) {
 		rows, sum := runStats(t, fs, "/kafka", StatsOptions{})
 		if len(rows) != 1 || rows[0].Records != 15 || sum.Verdict != c.want || sum.Findings[c.want] != 1 ||
 			sum.Next.Line() != "chronik wal verify /kafka" {
-			t.Errorf("%s: %+v %+v", name, rows, sum)
+			t.Errorf("%s: Stats returned the rows %+v and %+v, want one topic with 15 records, "+
+				"the verdict %s with one such finding, and the step chronik wal verify /kafka", name, rows, sum, c.want)
 		}
 	}
 	fs := kafkaFixture(t, 18, true)

@@ -25,7 +25,8 @@ func TestFounding(t *testing.T) {
 		return v, all
 	}
 	if v, all := verify(); v.Verdict != finding.Clean || len(all) != 1 || all[0].Reason != "founding" {
-		t.Errorf("%v: %+v", v.Verdict, all)
+		t.Errorf("during bootstrap, the verdict is %v with the findings %+v, "+
+			"want clean with one finding for the reason \"founding\"", v.Verdict, all)
 	}
 	must(t, vfs.MkdirAll(m, "/data/topics/a-0"))
 	if v, all := verify(); v.Verdict != finding.Corrupt {

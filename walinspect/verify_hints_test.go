@@ -55,7 +55,7 @@ func TestHintFiles(t *testing.T) {
 		} {
 			must(t, m.SetBytes(path, data))
 			if found := hintFindings(t, m, name); len(found) > 0 {
-				t.Errorf("%s %s: %+v", name, what, found)
+				t.Errorf("when %s is %s, verify finds %+v, want no finding", name, what, found)
 			}
 		}
 	}

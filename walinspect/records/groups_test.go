@@ -90,7 +90,7 @@ func TestGroupRecords(t *testing.T) {
 func unhex(t *testing.T, digits string) []byte {
 	b, err := hex.DecodeString(digits)
 	if err != nil {
-		t.Fatalf("%s: %v", digits, err)
+		t.Fatalf("decoding the hex digits %s: %v", digits, err)
 	}
 	return b
 }

@@ -155,7 +155,8 @@ func TestEntriesWrittenWhileCatchingUp(t *testing.T) {
 		"incident on node 1", "node 7 was removed from the cluster", "node 1 registered",
 	}
 	if !slices.Equal(got[2:], want) {
-		t.Errorf("got:\n%s", strings.Join(got, "\n"))
+		t.Errorf("the timeline is\n%s\nwant, after its first two lines,\n%s",
+			strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
@@ -163,7 +164,7 @@ func TestMergeRejectsOtherClusters(t *testing.T) {
 	s := newStage(t, [3]int64{})
 	s.histories[2].cluster, s.histories[2].path = "other", "other"
 	if _, err := Merge(s.histories, time.Time{}); err == nil || !strings.Contains(err.Error(), "different clusters") {
-		t.Errorf("got %v", err)
+		t.Errorf("Merge returned %v, want an error about different clusters", err)
 	}
 }
 
@@ -176,7 +177,8 @@ func TestEveryCommandHasWords(t *testing.T) {
 		e.command.ProtoReflect().Mutable(bodies.Get(i))
 		n.describeCommand(e)
 		if isRoutine(e.command) != (e.text == "") {
-			t.Errorf("%s: %q", bodies.Get(i).Name(), e.text)
+			t.Errorf("the command %s is described as %q, want a text unless it is routine (routine: %t)",
+				bodies.Get(i).Name(), e.text, isRoutine(e.command))
 		}
 	}
 	create := &metapb.CreateTopic{

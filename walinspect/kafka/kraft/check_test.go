@@ -260,7 +260,7 @@ func TestFormatFlag(t *testing.T) {
 			log = Load(f.disk, logDir)
 		}
 		if got := FormatFlag(f.node, log); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("case %+v: FormatFlag = %q, want %q", c, got, c.want)
 		}
 	}
 }
@@ -338,7 +338,7 @@ func TestDynamicVoterWithAnotherDirectoryID(t *testing.T) {
 	f.write(f.snapshot, image.Encode(1, time.Unix(1, 0)))
 	causes := f.check()
 	if got := describeCauses(causes); !strings.HasPrefix(got, "quorum-voters exits") {
-		t.Fatalf("got %q", got)
+		t.Fatalf("the check finds the causes %q, want \"quorum-voters exits\" first", got)
 	}
 	f.apply(causes[0].Fix)
 	f.expectTopics("5")
@@ -361,7 +361,8 @@ func BenchmarkLoad(b *testing.B) {
 	must(b, errors.Join(vfs.MkdirAll(disk, logDir), vfs.WriteFile(disk, firstSegment, content)))
 	for b.Loop() {
 		if log := Load(disk, logDir); !log.Complete || len(log.Image.Topics) != 50_000 {
-			b.Fatalf("%+v", log.Rejected)
+			b.Fatalf("Load returned Complete = %t and rejected %+v, want a complete log with 50000 topics",
+				log.Complete, log.Rejected)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func TestRebuildKeepsTheMigrationState(t *testing.T) {
 	f.endWith(state)
 	f.changeBatch(3, overwrite)
 	if _, image := f.rebuild(); !bytes.Equal(image.Migration, state) {
-		t.Errorf("got %v", image.Migration)
+		t.Errorf("the rebuilt migration state is %v, want %v", image.Migration, state)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestRebuildRaisesAnUnsupportedLevel(t *testing.T) {
 	initial.Features[metadataVersion] = 4
 	f.write("/data/"+kafkadir.BootstrapFile, initial.Encode(0, time.Now()))
 	if _, image := f.rebuild(); image.Features[metadataVersion] != oldestLevel {
-		t.Errorf("got %v", image.Features)
+		t.Errorf("the rebuilt features are %v, want %s at level %d", image.Features, metadataVersion, oldestLevel)
 	}
 }
 
@@ -154,7 +154,8 @@ func TestControllerIsUnregistered(t *testing.T) {
 	image := NewImage()
 	image.Controllers[3] = nil
 	if err := image.Apply([]byte{1, 29, 0, 0, 0, 0, 3, 0}); err != nil || len(image.Controllers) > 0 {
-		t.Errorf("got %v, %v", image.Controllers, err)
+		t.Errorf("unregistering controller 3 returned %v and left the controllers %v, want no error and none",
+			err, image.Controllers)
 	}
 }
 

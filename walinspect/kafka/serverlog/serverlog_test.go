@@ -186,7 +186,7 @@ func TestFormats(t *testing.T) {
 	}
 	for name, log := range logs {
 		if p := read(t, log).Diagnose(vfs.OS).Problems[0]; p.KafkaError != root || p.Outcome != forecast.Exits {
-			t.Errorf("%q: %+v", name, p)
+			t.Errorf("in the format %q, the first problem is %+v, want Kafka to exit with %q", name, p, root)
 		}
 	}
 	if p := read(t, strings.ReplaceAll(text, "\n", " ")).Diagnose(vfs.OS).Problems[0]; p.Code != "port-in-use" {
@@ -265,7 +265,7 @@ func TestSecretsAreMasked(t *testing.T) {
 		for _, log := range []string{exiting + "a.OddException: " + text, "ERROR Kafka " + text} {
 			out, _ := json.Marshal(read(t, log).Diagnose(vfs.OS))
 			if bytes.Contains(out, []byte("hunter2")) || !bytes.Contains(out, []byte("[hidden]")) {
-				t.Errorf("%s: %s", text, out)
+				t.Errorf("the diagnosis of a log with %q is %s, want [hidden] in place of the secret", text, out)
 			}
 		}
 	}
@@ -279,7 +279,8 @@ func TestRemovalsAreStated(t *testing.T) {
 	} {
 		d := read(t, logged(0, "INFO "+message)+recorded(t, "good")).Diagnose(vfs.OS)
 		if !strings.Contains(d.Diagnosis, want+" removed records of a-0") {
-			t.Errorf("%s: %s", message, d.Diagnosis)
+			t.Errorf("the diagnosis of %q is %q, want it to say that %s removed records of a-0",
+				message, d.Diagnosis, want)
 		}
 	}
 }
@@ -288,7 +289,7 @@ func TestCauseIsListedOnce(t *testing.T) {
 	log := "INFO Sent auto-creation request for Set(__consumer_offsets)\n" +
 		"ERROR org.apache.kafka.common.errors.InvalidReplicationFactorException: x\n"
 	if d := read(t, log).Diagnose(vfs.OS); len(d.Problems) != 1 {
-		t.Errorf("%+v", d.Problems)
+		t.Errorf("Diagnose found the problems %+v, want one", d.Problems)
 	}
 }
 
