@@ -19,6 +19,6 @@ func TestChartRows(t *testing.T) {
 {"Workload":"app@half","Metric":"p99 latency, ms","Broker":"kafka","Nodes":3,"Ratio":{"Value":6}}`))
 	want := map[chartCell]rig.Ratio{{"3 nodes, lz4", 0}: {Value: 2}, {"3 nodes, lz4", 2}: {Value: 6}}
 	if err != nil || !maps.Equal(cells, want) {
-		t.Errorf("got %v, %v", cells, err)
+		t.Errorf("readChart returned the cells %v, %v; want %v", cells, err, want)
 	}
 }
