@@ -117,7 +117,7 @@ func prepareRoot(t *testing.T) string {
 		install = exec.Command("cp", *binary, filepath.Join(binaryDir, "chronik"))
 	}
 	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", install.Args, err, out)
+		t.Fatalf("installing chronik with %v: %v\n%s", install.Args, err, out)
 	}
 	if *keep == "" {
 		return t.TempDir()

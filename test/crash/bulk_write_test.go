@@ -58,10 +58,10 @@ func bulkWriteReference(t *testing.T) (r *reference, batchSize int64) {
 	w.disk = w.disk.Kill()
 	r = &reference{simulation: w}
 	if why := r.readFiles(); why != "" {
-		t.Fatal(why)
+		t.Fatalf("reading the files of the reference: %s", why)
 	}
 	if why := r.readExpected(); why != "" {
-		t.Fatal(why)
+		t.Fatalf("reading the expected contents of the reference: %s", why)
 	}
 	return r, int64(len(raw))
 }

@@ -43,7 +43,7 @@ func TestBulkWriteDamageInParts(t *testing.T) {
 	for _, path := range []string{root + "/topics", root + "/topics/t0-0", bulkWriteLog} {
 		found, err := verify(r.disk, path)
 		if err != nil || len(found) != 1 {
-			t.Fatalf("%s: %s %v", path, summarizeFindings(found), err)
+			t.Fatalf("verify of %s found %s, %v; want one finding", path, summarizeFindings(found), err)
 		}
 		if first, last, _ := found[0].OffsetRange(); found[0].Verdict != finding.Corrupt || first != offset ||
 			last != offset {

@@ -219,7 +219,7 @@ func (r *reference) checkEach(
 					why = check(disk, &d)
 				}
 				if why != "" && bad.Add(1) <= 20 {
-					t.Errorf("%s %s: %s", d.name, d.text, why)
+					t.Errorf("after the damage to %s (%s): %s", d.name, d.text, why)
 				}
 				if _, ours := r.data[d.name]; d.data == nil || !ours {
 					disk = r.disk.Kill()

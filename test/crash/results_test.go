@@ -123,7 +123,8 @@ func TestSumUp(t *testing.T) {
 	}
 	sums, total, err := sumResults(lines(1, 5, 9, 12, 5, 9))
 	if err != nil || total != 15 || sums["p"].Counted["k"] != 6 || sums["p"].Next != 12 {
-		t.Errorf("%v, %d, %v", sums["p"], total, err)
+		t.Errorf("sumResults returned %v and the total %d, %v; "+
+			"want k counted 6 times, the next seed 12 and the total 15", sums["p"], total, err)
 	}
 	if _, _, err := sumResults(lines(1, 5, 4, 6)); err == nil {
 		t.Error("a seed was counted twice")

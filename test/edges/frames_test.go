@@ -286,7 +286,7 @@ func TestStoredFormsStayReadable(t *testing.T) {
 		h, err := batch.Check(raw)
 		must(t, err)
 		if err := batch.CheckRecords(raw, 1<<20); f.isLenient && err != nil {
-			t.Errorf("%s: %v", f.name, err)
+			t.Errorf("%s: CheckRecords returned %v, want no error", f.name, err)
 		} else if err == nil && batch.IsUnportable(&h, raw, 1<<20) != f.isLenient {
 			t.Errorf("%s: IsUnportable is not %t", f.name, f.isLenient)
 		}

@@ -69,7 +69,7 @@ func compileRemoteStorage(t *testing.T) []string {
 	compile := exec.Command("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-d", classes,
 		"-cp", filepath.Join(strings.TrimSpace(string(home)), "libs", "*"), "../rescue/DirectoryStorage.java")
 	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("compiling DirectoryStorage.java: %v: %s", err, out)
 	}
 	return []string{
 		"remote.log.storage.system.enable=true", "remote.log.storage.manager.class.name=DirectoryStorage",

@@ -186,7 +186,7 @@ func (c *cluster) retry(what string, action func() error) {
 	deadline := time.Now().Add(4 * time.Minute)
 	for err := action(); err != nil; err = action() {
 		if time.Now().After(deadline) {
-			c.Fatalf("%s: %v", what, err)
+			c.Fatalf("%s: still failing at the deadline: %v", what, err)
 		}
 		time.Sleep(time.Second)
 	}

@@ -336,7 +336,7 @@ func TestOpenTransactionIsLeftAlone(t *testing.T) {
 	segment := f.segments(filepath.Join(only.Dir, "topics"), topic, 0)[0]
 	f.flipByte(segment, get(os.Stat(segment))(f).Size()-5)
 	if result := f.cluster.Run("repair", "plan", only.Dir, "--apply", "--accept-loss", "10"); result.Code != 0 {
-		t.Fatal(result)
+		t.Fatalf("repairing the corrupt segment: %v", result)
 	}
 	f.must(f.cluster.StartAll())
 	end(kgo.TryCommit)

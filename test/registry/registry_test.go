@@ -115,7 +115,7 @@ func (f *fixture) run(args ...string) string {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil || strings.Contains(stderr.String(), "warning") {
-		f.Fatalf("%s: %v\n%s", args, err, &stderr)
+		f.Fatalf("chronik %s returned %v, want success without a warning; its error output is\n%s", args, err, &stderr)
 	}
 	return string(out)
 }

@@ -198,7 +198,7 @@ func readClusterTable(t *testing.T) map[string]clusterResult {
 		fields := strings.Split(strings.TrimSpace(line), " | ")
 		r := clusterResult{advice: fields[2]}
 		if _, err := fmt.Sscanf(fields[1], clusterCounts, &r.existing, &r.untouched, &r.advised); err != nil {
-			t.Fatalf("%s: %v", line, err)
+			t.Fatalf("parsing the counts in the line %q: %v", line, err)
 		}
 		table[strings.TrimSpace(fields[0])] = r
 	}

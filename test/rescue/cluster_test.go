@@ -136,7 +136,7 @@ func (l *lab) clusterHost(t *testing.T) *host {
 	compile := exec.Command("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", filepath.Join(h.dir, "*"),
 		"-d", filepath.Join(h.dir, "classes"), "DirectoryStorage.java")
 	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("compiling DirectoryStorage.java: %v: %s", err, out)
 	}
 	return h
 }

@@ -187,7 +187,7 @@ func (c *console) run(line string, placeholders ...string) string {
 	cmd.Stderr = &errorOutput
 	out, err := cmd.Output()
 	if err != nil {
-		c.t.Fatalf("%v\n%s%.3000s", err, out, &errorOutput)
+		c.t.Fatalf("running %s: %v\n%s%.3000s", line, err, out, &errorOutput)
 	}
 	return string(out)
 }

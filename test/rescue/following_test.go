@@ -39,7 +39,7 @@ type follower struct {
 
 func (f *follower) fail(what string) {
 	f.t.Helper()
-	f.t.Fatalf("%s:\n%s", what, f.transcript)
+	f.t.Fatalf("%s; the transcript is\n%s", what, f.transcript)
 }
 
 // run runs a command of chronik, and returns the step that it suggests last.

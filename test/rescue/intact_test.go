@@ -73,7 +73,8 @@ func TestLockIsHeldByAnotherProcess(t *testing.T) {
 	out := expect(t, n, "doctor --log "+n.path("server.log"), 5, "next: stop the process that holds the lock")
 	out += expect(t, n, "doctor --live", 0, "could not be asked", "fuser -v", "doctor --bootstrap "+n.address())
 	if strings.Contains(out, "2. running") || strings.Contains(out, "chronik serve") {
-		t.Error(out)
+		t.Errorf("doctor printed\n%s\nwant neither \"2. running\" nor \"chronik serve\" while another process holds "+
+			"the lock", out)
 	}
 }
 

@@ -108,7 +108,7 @@ func (l *lab) binaryDir(t *testing.T) string {
 		build = exec.Command("cp", filepath.Join(built, "chronik"), dir)
 	}
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", build.Args, err, out)
+		t.Fatalf("installing chronik with %v: %v\n%s", build.Args, err, out)
 	}
 	l.binDir = dir
 	return dir

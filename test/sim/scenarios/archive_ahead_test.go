@@ -261,7 +261,7 @@ func TestKnownRollbackOutlastsOutageOfStore(t *testing.T) {
 		in.restart()
 		in.checkNodesWait()
 		if r := in.typeIn(in.recoverLine()); r.Code != exit.Refused {
-			in.w.Fatalf("%s", r.Output())
+			in.w.Fatalf("while the store fails, recover exits with %d, want %d:\n%s", r.Code, exit.Refused, r.Output())
 		}
 	})
 }

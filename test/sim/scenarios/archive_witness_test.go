@@ -175,14 +175,15 @@ func TestRecoverNoticesThatLostNodesWriteArchive(t *testing.T) {
 		r := in.typeIn(line)
 		<-done
 		if r.Code != exit.Refused || checkContains(r.Stdout, "still writing to the archive") != nil {
-			w.Fatalf("%s", r.Output())
+			w.Fatalf("recover exits with %d, want %d because the lost nodes are still writing to the archive:\n%s",
+				r.Code, exit.Refused, r.Output())
 		}
 		time.Sleep(20 * time.Second)
 		text, apply := in.plan(line)
 		w.Must(checkContains(text, "may be running idle"))
 		time.Sleep(time.Minute)
 		if r := in.typeIn(apply); r.Code != exit.Stale {
-			w.Fatalf("%s", r.Output())
+			w.Fatalf("a minute after the plan, applying it exits with %d, want %d:\n%s", r.Code, exit.Stale, r.Output())
 		}
 	})
 }

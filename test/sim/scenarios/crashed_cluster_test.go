@@ -125,7 +125,7 @@ func (in *incident) recover(flags string) string {
 	in.w.Helper()
 	text, apply := in.plan(in.recoverLine() + flags)
 	if r := in.typeIn(apply); r.Code != 0 {
-		in.w.Fatalf("%s\n%s: %v", text, apply, r.Err())
+		in.w.Fatalf("%s failed: %v\nthe plan was\n%s", apply, r.Err(), text)
 	}
 	if in.isOffline {
 		in.Start()
@@ -156,7 +156,7 @@ func queryJSON[T any](w *world.World, r world.Result) T {
 	w.Helper()
 	var document struct{ Data T }
 	if err := json.Unmarshal([]byte(r.Stdout), &document); err != nil {
-		w.Fatalf("%v: %s", err, r.Output())
+		w.Fatalf("decoding the JSON output: %v: %s", err, r.Output())
 	}
 	return document.Data
 }

@@ -178,7 +178,7 @@ func TestRevocationPrecedesGrant(t *testing.T) {
 		early.Wait()
 		c.AwaitHealthy()
 		if list := c.MustRun("acl list"); strings.Contains(list, "alice") {
-			w.Error(list)
+			w.Errorf("after the nodes have reconnected, acl list prints\n%s\nwant no ACL of alice", list)
 		}
 	})
 }

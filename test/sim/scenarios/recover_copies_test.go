@@ -169,7 +169,7 @@ func TestAcceptedLossMayIncludeRefill(t *testing.T) {
 		_, apply := in.plan(in.recoverLine() + in.archiveFlag())
 		for _, line := range []string{apply, "chronik repair plan --apply " + in.node(1).DataDir() + in.archiveFlag()} {
 			if r := in.typeIn(line + " --accept-loss 8"); r.Code != exit.Refused {
-				w.Fatalf("%s", r.Output())
+				w.Fatalf("%s --accept-loss 8 exits with %d, want %d:\n%s", line, r.Code, exit.Refused, r.Output())
 			}
 			w.Must(in.typeIn(line + " --accept-loss 7").Err())
 			in.node(1).SetDisk(damaged)
@@ -232,7 +232,9 @@ func TestRecoverDoesNotTakeUnreadableStoreForEmpty(t *testing.T) {
 		in.restart()
 		if r := in.typeIn(in.recoverLine() + in.archiveFlag()); r.Code != exit.Refused ||
 			checkContains(r.Stdout, "cannot be read", "--without-archive") != nil {
-			in.w.Fatalf("%s", r.Output())
+			in.w.Fatalf("recover exits with %d, "+
+				"want %d because the archive cannot be read, and the advice --without-archive:\n%s",
+				r.Code, exit.Refused, r.Output())
 		}
 		text, apply := in.plan(in.recoverLine() + " --without-archive")
 		in.w.Must(checkContains(text, "Not read: the archive", "orders  20 "))
@@ -426,7 +428,8 @@ func TestChoiceOfHistoryCountsRecords(t *testing.T) {
 		better := strings.Index(text, "--keep 3, the known loss is 3 ")
 		worse := strings.Index(text, "loss is 20 records")
 		if better < 0 || worse < better {
-			in.w.Fatalf("%s", text)
+			in.w.Fatalf("recover printed\n%s\nwant --keep 3 with a loss of 3 records before the choice that loses 20",
+				text)
 		}
 	})
 }
@@ -505,7 +508,8 @@ func TestRecoverAfterCompaction(t *testing.T) {
 				}
 				text := in.typeIn("chronik repair plan --verbose " + in.node(1).DataDir()).Stdout
 				if !applyLine.MatchString(text) || strings.Contains(text, "cannot be read completely") {
-					w.Errorf("%s", text)
+					w.Errorf("repair plan printed\n%s\nwant a command that applies the plan, "+
+						"and no \"cannot be read completely\"", text)
 				}
 				in.isOffline = true
 				in.recover("")

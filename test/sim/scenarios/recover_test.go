@@ -443,7 +443,8 @@ func TestRecoverLosesNoMoreThanEstimated(t *testing.T) {
 		in.flip(in.node(1), "orders-value-22")
 		r := in.typeIn(apply)
 		if r.Code != exit.Refused {
-			w.Fatalf("%s", r.Output())
+			w.Fatalf("after further damage, applying the plan exits with %d, want %d:\n%s",
+				r.Code, exit.Refused, r.Output())
 		}
 		w.Must(checkContains(r.Stderr, "damage that the plan does not name; nothing was changed"))
 	})

@@ -81,7 +81,7 @@ func produceUnordered(w *world.World, client *kgo.Client) (topics []string, expi
 	created, err := kadm.NewClient(client).CreateTopics(w.Context(), 1, 1,
 		map[string]*string{"segment.ms": new("86400000")}, append(topics, "sentinel")...)
 	if err != nil || created.Error() != nil {
-		w.Fatal(err, created.Error())
+		w.Fatalf("creating the topics: %v; the error of a topic: %v", err, created.Error())
 	}
 	random, now := rand.New(rand.NewPCG(1, 2)), time.Now()
 	expiredPrefix = map[string]int64{}

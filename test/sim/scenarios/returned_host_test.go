@@ -60,7 +60,7 @@ func TestReturnedHostCountsItsRecords(t *testing.T) {
 		in.w.Must(checkContains(strings.Join(strings.Fields(in.typeIn("doctor "+m.DataDir()).Stdout), " "), count))
 		line := "chronik repair plan --set-aside --apply " + m.DataDir()
 		if r := in.typeIn(line); r.Code != exit.Refused {
-			in.w.Fatalf("%s", r.Output())
+			in.w.Fatalf("without --accept-loss, %s exits with %d, want %d:\n%s", line, r.Code, exit.Refused, r.Output())
 		}
 		r := in.typeIn(line + " --accept-loss 7")
 		in.w.Must(r.Err())
@@ -87,7 +87,8 @@ func TestUncountedRecordsOfReturnedHostAreUnknown(t *testing.T) {
 		in.remove(m, "unshared.json")
 		in.w.Must(checkContains(in.typeIn("repair plan --set-aside "+m.DataDir()).Stdout, "--accept-loss unknown"))
 		if r := in.typeIn("wal replay --unshared --to " + in.Bootstrap() + " " + m.DataDir()); r.Code != exit.Refused {
-			in.w.Fatalf("%s", r.Output())
+			in.w.Fatalf("without unshared.json, wal replay --unshared exits with %d, want %d:\n%s",
+				r.Code, exit.Refused, r.Output())
 		}
 	})
 }

@@ -17,7 +17,7 @@ func TestScanCountsRecordsInWAL(t *testing.T) {
 		in.w.Kill(m)
 		got := in.w.Exec(world.Command{Line: "wal scan " + m.DataDir()}).Output()
 		if !strings.Contains(got, "27 offsets (7 only in the WAL)") {
-			in.w.Errorf("%s", got)
+			in.w.Errorf("wal scan printed\n%s\nwant 27 offsets, 7 of them only in the WAL", got)
 		}
 	})
 }

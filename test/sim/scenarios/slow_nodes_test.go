@@ -110,7 +110,7 @@ func TestHangingDiskIsExplained(t *testing.T) {
 		text := c.Run("cluster status").Output()
 		w.Must(checkContains(text, "node 2 is running, but its disk has stalled since", "check the disk of node 2"))
 		if strings.Contains(text, "start node 2") {
-			w.Error(text)
+			w.Errorf("cluster status printed\n%s\nwant no advice to start node 2, which is running", text)
 		}
 		w.Must(checkContains(getAdmin(w, c.Machines[1], "/metrics"), `chronik_conditions{kind="disk_stalled"} 1`))
 	})

@@ -331,7 +331,7 @@ func TestSecondClusterReportsWaitingSurvivor(t *testing.T) {
 		in.expectWaiting(in.Machines[3:]...)
 		const bothHaveRecords = "both clusters may have records"
 		if err := checkContains(in.runAt(1, "cluster status").Output(), "broken", bothHaveRecords); err != nil {
-			w.Errorf("%v", err)
+			w.Errorf("cluster status at node 1: %v", err)
 		}
 		wait := regexp.MustCompile(`waiting for a majority.*`).FindString(in.node(4).Log())
 		w.Must(checkContains(wait, "two clusters", bothHaveRecords))

@@ -50,7 +50,7 @@ func decodeDocument[T any](w *world.World, r world.Result) T {
 	w.Helper()
 	var document struct{ Data T }
 	if err := json.Unmarshal([]byte(r.Stdout), &document); err != nil {
-		w.Fatalf("%v: %s", err, r.Output())
+		w.Fatalf("decoding the JSON output: %v: %s", err, r.Output())
 	}
 	return document.Data
 }
