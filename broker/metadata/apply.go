@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"chronik.dev/chronik/broker/metadata/metapb"
+	"chronik.dev/chronik/internal/invariants"
 )
 
 // Apply applies the entry at a Raft index, which must be higher than all earlier ones. Empty data, as in Raft's own
@@ -44,6 +45,7 @@ func (s *State) ApplyNext(index uint64, entries [][]byte) (results []Result) {
 		ownsTopics = ownsTopics || (result.Err == nil && !result.Duplicate)
 		index++
 	}
+	invariants.Check(func() error { return next.checkChangesSince(s.image.Load()) })
 	s.image.Store(&next)
 	return results
 }

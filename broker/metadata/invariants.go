@@ -1,0 +1,52 @@
+package metadata
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// checkChangesSince checks the partitions of the topics that differ from an earlier image. See package invariants.
+func (im *Image) checkChangesSince(earlier *Image) error {
+	for id, topic := range im.TopicsByID {
+		before := earlier.TopicsByID[id]
+		if topic == before {
+			continue
+		}
+		for i := range topic.Partitions {
+			p := &topic.Partitions[i]
+			err := p.checkReplicas()
+			if before != nil && i < len(before.Partitions) {
+				err = errors.Join(err, p.checkEpochsSince(&before.Partitions[i]))
+			}
+			if err != nil {
+				return fmt.Errorf("at index %d, partition %s-%d is %+v: %w", im.Index, topic.Name, i, *p, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (p *Partition) checkReplicas() error {
+	switch {
+	case slices.ContainsFunc(p.ISR, func(node int32) bool { return !slices.Contains(p.Replicas, node) }):
+		return errors.New("a member of the ISR is no replica")
+	case p.Leader >= 0 && !slices.Contains(p.ISR, p.Leader):
+		return errors.New("the leader is not in the ISR")
+	case len(p.Joining) > 0 && len(p.Target) == 0:
+		return errors.New("replicas are joining without a reassignment")
+	case p.Established() < 1:
+		return errors.New("all replicas are joining")
+	}
+	return nil
+}
+
+func (p *Partition) checkEpochsSince(before *Partition) error {
+	switch {
+	case p.LeaderEpoch < before.LeaderEpoch || p.PartitionEpoch < before.PartitionEpoch:
+		return fmt.Errorf("an epoch has fallen since %+v", *before)
+	case p.Leader >= 0 && p.Leader != before.Leader && p.LeaderEpoch == before.LeaderEpoch:
+		return fmt.Errorf("node %d has led in the same leader epoch", before.Leader)
+	}
+	return nil
+}
