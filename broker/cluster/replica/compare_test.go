@@ -127,7 +127,7 @@ func TestAbsentReplicasAreAwaited(t *testing.T) {
 			want: "lead [2 3]",
 		},
 		{name: "a replica that is being scanned", isr: isr1, own: short, waited: time.Hour,
-			others: []Summary{{Node: 2, State: Scanning}}, want: "wait "},
+			others: []Summary{{Node: 2, State: Scanning, Corrupt: true}}, want: "wait "},
 	} {
 		c.run(t)
 	}

@@ -10,7 +10,7 @@ import (
 func TestUsedEnd(t *testing.T) {
 	inEpoch := func(epoch int32) []logstate.EpochEntry { return []logstate.EpochEntry{{Epoch: epoch}} }
 	own := Summary{Node: 1, Epochs: inEpoch(1), End: 3, Expected: 3}
-	damaged := Summary{Epochs: inEpoch(1), End: 2, Expected: 9, State: Offline}
+	damaged := Summary{Epochs: inEpoch(1), End: 2, Expected: 9, State: Offline, Corrupt: true}
 	handedOver := damaged
 	handedOver.LossAccepted = true
 	for name, c := range map[string]struct {
@@ -26,7 +26,7 @@ func TestUsedEnd(t *testing.T) {
 		"an unclean election":           {5, "", damaged, []int32{3}, 9},
 		"a restart after a recovery":    {4, "", damaged, nil, 9},
 		"a survivor that may return":    {4, "", damaged, []int32{3}, 3},
-		"a survivor that is scanned":    {4, "", Summary{State: Scanning}, nil, 3},
+		"a survivor that is scanned":    {4, "", Summary{State: Scanning, Corrupt: true}, nil, 3},
 		"a tail from after a recovery":  {4, "", Summary{Epochs: inEpoch(4), End: 9}, nil, 3},
 		"a high watermark past the end": {4, "", Summary{Epochs: inEpoch(1), HighWatermark: 7}, nil, 7},
 	} {

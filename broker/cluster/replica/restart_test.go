@@ -192,7 +192,7 @@ func TestReplicaRepairedFromLeaderRejoins(t *testing.T) {
 
 		// An offline replica responds to the leader's query, but does not follow before it is repaired.
 		epochs, end := late.log.Epochs()
-		offline := Summary{Node: late.id, Epochs: epochs, End: end, HighWatermark: end, State: Offline}
+		offline := Summary{Node: late.id, Epochs: epochs, End: end, HighWatermark: end, State: Offline, Corrupt: true}
 		epoch := c.partition().LeaderEpoch
 		leader.m().findLog(tID).applySurvey(epoch, leader.m().Survey(tID, epoch, []Summary{offline}), NoReport)
 		piece, err := leader.m().readLocalPiece(late.id, tID, 3)

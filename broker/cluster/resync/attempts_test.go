@@ -131,6 +131,7 @@ replicas=12 isr=1 says=scanning | log=111 corrupt=1 offline | log=111 => waits
 				"unverified": replica.Unverified, "rolled-back": replica.RolledBack, "scanning": replica.Scanning,
 				"offline": replica.Offline, "legacy": replica.Legacy,
 			}[state]
+			others[0].Corrupt = others[0].Corrupt || others[0].State.IsOffline()
 		}
 		done, err := r.resyncReplica(n.task(), &pastAttempts{localFailures: int(c.Int("failures", 0))}, others)
 		switch {

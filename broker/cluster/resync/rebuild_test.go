@@ -280,7 +280,7 @@ func TestExtendSummary(t *testing.T) {
 | log=11 hw=1 | log=1111 start=4 => ----; hw 1; expected 4
 `, func(c *casetable.Case) {
 		replicaWords, offerWords := c.Items[0], c.Items[1]
-		own := replica.Summary{State: replica.Offline, HighWatermark: replicaWords.Int("hw", 0)}
+		own := replica.Summary{State: replica.Offline, Corrupt: true, HighWatermark: replicaWords.Int("hw", 0)}
 		own.Epochs, own.End = parseEpochs(replicaWords.Value("log", ""))
 		own.Expected = replicaWords.Int("expected", own.End)
 		offer := &refill.Offer{Keep: offerWords.Int("keep", own.End), UsedEnd: offerWords.Int("used", 0)}
