@@ -26,6 +26,17 @@ func Eventually(t testing.TB, what string, holds func() bool) {
 	}
 }
 
+// NoteRerun prints the command that repeats a test, if it fails. The flags must fix its result. The package is a path
+// from the root of the repository.
+func NoteRerun(t testing.TB, pkg, flags string, args ...any) {
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("re-run: go test -tags synctests %s -run '^%s$' -short=%t %s", pkg, t.Name(), testing.Short(),
+				fmt.Sprintf(flags, args...))
+		}
+	})
+}
+
 // Ports are reserved in blocks, below the range from which the kernel takes the ports of outgoing connections.
 const (
 	firstPort = 12000

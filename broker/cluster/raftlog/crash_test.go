@@ -5,17 +5,18 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/test/testenv"
 )
 
 var (
-	crashStates = flag.Int("crash.states", 1500, "crash states of TestCrash")
+	crashStates = flag.Int("crash.states", 1500, "least number of crash states of TestCrash")
 	crashSeed   = flag.Uint64("crash.seed", 1, "first seed of TestCrash")
 )
 
@@ -28,15 +29,19 @@ func TestCrash(t *testing.T) {
 		limit = 100
 	}
 	for ; states < limit; seed++ {
-		states += crashHistory(t, seed, limit-states)
+		synctest.Test(t, func(t *testing.T) {
+			testenv.NoteRerun(t, "./broker/cluster/raftlog", "-crash.seed=%d -crash.states=1", seed)
+			states += crashHistory(t, seed)
+		})
 	}
 	t.Logf("%d crash states, seeds %d to %d", states, *crashSeed, seed-1)
 }
 
 // crashHistory runs one history and returns how many crashes it tried.
-func crashHistory(t *testing.T, seed uint64, limit int) (states int) {
+func crashHistory(t *testing.T, seed uint64) (states int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	disk := vfstest.NewMem(seed)
+	disk.SetPace(seed)
 	s, before := mustBootstrap(t, disk), newModel()
 	before.size = []int{0, 40, 3000}[rng.IntN(3)]
 	var log []string
@@ -47,12 +52,8 @@ func crashHistory(t *testing.T, seed uint64, limit int) (states int) {
 		log = append(log, x.name)
 		var crashes []*vfstest.Mem
 		var killed []bool // true if only the process was killed, without a power loss
-		var mu sync.Mutex // the log has goroutines of its own
-		over := false
 		disk.SetHook(func(vfstest.Op) {
-			mu.Lock()
-			defer mu.Unlock()
-			if !over && rng.IntN(3) == 0 && states < limit {
+			if rng.IntN(3) == 0 {
 				crashes, killed = append(crashes, disk.CrashClone(rng)), append(killed, false)
 				if rng.IntN(4) == 0 {
 					crashes[len(crashes)-1], killed[len(killed)-1] = disk.Kill(), true
@@ -62,20 +63,16 @@ func crashHistory(t *testing.T, seed uint64, limit int) (states int) {
 		})
 		err := runStep(s, x)
 		disk.SetHook(nil)
-		mu.Lock()
-		// The hook may still be running.
-		over = true
-		mu.Unlock()
 		if err != nil {
 			t.Fatalf("seed %d: %s: %v", seed, strings.Join(log, "; "), err)
 		}
 		for i, c := range crashes {
 			if d := checkCrash(t, c, rng, before, after, killed[i]); d != "" {
-				t.Fatalf("-crash.seed %d: %s: crash %d: %s\n%s", seed, strings.Join(log, "; "), i, d, c)
+				t.Fatalf("seed %d: %s: crash %d: %s\n%s", seed, strings.Join(log, "; "), i, d, c)
 			}
 		}
 		if d := checkCrash(t, disk.CrashMode(rng, vfstest.None), rng, after, after, false); d != "" {
-			t.Fatalf("-crash.seed %d: %s: after the last step: %s\n%s", seed, strings.Join(log, "; "), d, disk)
+			t.Fatalf("seed %d: %s: after the last step: %s\n%s", seed, strings.Join(log, "; "), d, disk)
 		}
 		before = after
 	}
@@ -87,20 +84,14 @@ func crashHistory(t *testing.T, seed uint64, limit int) (states int) {
 // the disk. It returns what is wrong, or "".
 func checkCrash(t *testing.T, disk *vfstest.Mem, rng *rand.Rand, before, after *model, killed bool) string {
 	var inside *vfstest.Mem
-	var mu sync.Mutex
-	over := false
+	disk.SetPace(rng.Uint64())
 	disk.SetHook(func(vfstest.Op) {
-		mu.Lock()
-		defer mu.Unlock()
-		if !over && inside == nil && rng.IntN(4) == 0 {
+		if inside == nil && rng.IntN(4) == 0 {
 			inside = disk.CrashClone(rng)
 		}
 	})
 	s, _, err := Open(testOptions(disk))
 	disk.SetHook(nil)
-	mu.Lock()
-	over = true
-	mu.Unlock()
 	if err != nil {
 		return err.Error()
 	}
@@ -163,8 +154,11 @@ func (m *model) withCommit(commit uint64) *model {
 }
 
 // TestCrashBetweenWriteGroups crashes a follower while it saves more committed entries than fit into one write group.
-func TestCrashBetweenWriteGroups(t *testing.T) {
+func TestCrashBetweenWriteGroups(t *testing.T) { synctest.Test(t, testCrashBetweenWriteGroups) }
+
+func testCrashBetweenWriteGroups(t *testing.T) {
 	disk := vfstest.NewMem(1)
+	disk.SetPace(1)
 	s := mustBootstrap(t, disk)
 	defer mustClose(t, s)
 	last, _ := s.LastIndex()
@@ -173,11 +167,8 @@ func TestCrashBetweenWriteGroups(t *testing.T) {
 		data := make([]byte, maxWriteGroupBytes*2/3)
 		rd.Entries = append(rd.Entries, &raftpb.Entry{Index: new(last + 1 + i), Term: new(uint64(2)), Data: data})
 	}
-	var mu sync.Mutex
 	var crashes []*vfstest.Mem
 	disk.SetHook(func(vfstest.Op) {
-		mu.Lock()
-		defer mu.Unlock()
 		crashes = append(crashes, disk.Kill())
 	})
 	err := s.Save(rd)
@@ -185,8 +176,6 @@ func TestCrashBetweenWriteGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mu.Lock()
-	defer mu.Unlock()
 	for _, crashed := range crashes {
 		recovered, _ := mustOpen(t, crashed)
 		mustClose(t, recovered)

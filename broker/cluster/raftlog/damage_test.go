@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -359,20 +358,18 @@ func openDamaged(t *testing.T, disk *vfstest.Mem, m *model, where string) string
 
 // TestTornEnd interrupts the write of the last write group, so that no marker follows it. Open must save the torn bytes
 // as evidence and then truncate them.
-func TestTornEnd(t *testing.T) {
+func TestTornEnd(t *testing.T) { synctest.Test(t, testTornEnd) }
+
+func testTornEnd(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	cut := 0
-	// Which writes are in flight depends on goroutine scheduling.
-	for i := 0; i < 300 || (cut == 0 && i < 5000); i++ {
+	for seed := range uint64(300) {
 		disk := vfstest.NewMem(7)
+		disk.SetPace(seed)
 		s, before := mustBootstrap(t, disk), newModel()
 		var torn *vfstest.Mem
-		var mu sync.Mutex // the log has goroutines of its own
-		over := false
 		disk.SetHook(func(op vfstest.Op) {
-			mu.Lock()
-			defer mu.Unlock()
-			if !over && torn == nil && rng.IntN(3) == 0 {
+			if torn == nil && rng.IntN(3) == 0 {
 				torn = disk.CrashClone(rng)
 			}
 		})
@@ -384,9 +381,6 @@ func TestTornEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk.SetHook(nil)
-		mu.Lock()
-		over = true
-		mu.Unlock()
 		mustClose(t, s)
 		if torn == nil {
 			continue

@@ -2,8 +2,8 @@ package raftlog
 
 import (
 	"math/rand/v2"
-	"sync"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -11,26 +11,24 @@ import (
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
-// crashesDuring returns the disks that a power loss would leave at each disk operation of fn.
+// crashesDuring returns the disks that a power loss would leave at each disk operation of fn. The disk has a pace.
 func crashesDuring(disk *vfstest.Mem, rng *rand.Rand, fn func()) (left []*vfstest.Mem) {
-	var mu sync.Mutex // the log has goroutines of its own
 	disk.SetHook(func(vfstest.Op) {
-		mu.Lock()
-		defer mu.Unlock()
 		left = append(left, disk.CrashClone(rng))
 	})
 	fn()
 	disk.SetHook(nil)
-	mu.Lock()
-	defer mu.Unlock()
 	return append(left, disk.CrashMode(rng, vfstest.None))
 }
 
 // TestJoin simulates power loss during Join and while the leader's first snapshot is saved. The member must have either
 // no configuration or the leader's.
-func TestJoin(t *testing.T) {
+func TestJoin(t *testing.T) { synctest.Test(t, testJoin) }
+
+func testJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	disk := vfstest.NewMem(1)
+	disk.SetPace(1)
 	var s *Storage
 	join := func(disk *vfstest.Mem) {
 		var err error
@@ -50,7 +48,10 @@ func TestJoin(t *testing.T) {
 		}
 		return len(conf.GetVoters()), string(snap.GetData())
 	}
-	for _, left := range crashesDuring(disk, rng, func() { join(disk) }) {
+	crashes := crashesDuring(disk, rng, func() { join(disk) })
+	joined := disk.CrashMode(rng, vfstest.None)
+	mustClose(t, s)
+	for _, left := range crashes {
 		// An interrupted join starts over.
 		join(left)
 		if voters, data := state("joined again"); voters != 0 || data != "nothing" {
@@ -58,14 +59,14 @@ func TestJoin(t *testing.T) {
 		}
 		mustClose(t, s)
 	}
-	s, _ = mustOpen(t, disk.CrashMode(rng, vfstest.None))
+	s, _ = mustOpen(t, joined)
 	mustClose(t, s)
 	join(disk)
 	snap := &raftpb.Snapshot{Data: []byte("everything"), Metadata: &raftpb.SnapshotMetadata{
 		ConfState: &raftpb.ConfState{Voters: []uint64{1}, Learners: []uint64{2}}, Index: new(uint64(9)),
 		Term: new(uint64(3))}}
 	var err error
-	crashes := crashesDuring(disk, rng, func() {
+	crashes = crashesDuring(disk, rng, func() {
 		err = s.Save(raft.Ready{HardState: newHardState(3, 0, 9), Snapshot: snap})
 	})
 	if err != nil {

@@ -46,7 +46,8 @@ type Mem struct {
 	off      bool
 	noDirect bool
 
-	usedInodes atomic.Uint64 // of math.MaxUint64
+	usedInodes atomic.Uint64          // of math.MaxUint64
+	pace       atomic.Pointer[uint64] // the seed of SetPace, or nil
 }
 
 // node is a file or a directory. Its name is in its parent.
@@ -112,6 +113,8 @@ func (m *Mem) newNode(dir bool) *node {
 // SetHook calls fn for every mutating call, at the moment when a crash is most revealing. For a write, truncation,
 // creation, removal or rename, that is after the change and before the call returns (for a DSync write, before it is
 // durable). For a sync, it is before the sync takes effect. fn may call CrashClone.
+//
+// If several goroutines use the disk, fn may run concurrently, and once more after it has been replaced; see SetPace.
 func (m *Mem) SetHook(fn func(Op)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,6 +161,11 @@ func (m *Mem) beginCall(op, name string) error {
 
 // endCall unlocks the disk and passes the call to the hook.
 func (m *Mem) endCall(op Op) {
+	if m.pace.Load() != nil {
+		m.mu.Unlock()
+		m.pause(op)
+		m.mu.Lock()
+	}
 	hook := m.hook
 	m.mu.Unlock()
 	if hook != nil {

@@ -80,6 +80,8 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 
 // WriteAt implements File.
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
+	// A goroutine that wakes another one and then writes would otherwise race with it.
+	f.m.pause(Op{Kind: OpWrite, Name: f.name, Off: off})
 	if err := f.beginCall("write", true); err != nil {
 		return 0, err
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
+	"testing/synctest"
 
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/wal"
@@ -17,23 +17,23 @@ import (
 // TestDamagedFooter cuts the power at every write and fsync of a log that rolls while the manifest is stored in the
 // background, and damages sectors of each footer. A footer that was being written must be torn, never corrupt, because
 // the next segment's groups and the manifest refer to a footer only once it is durable.
-func TestDamagedFooter(t *testing.T) {
+func TestDamagedFooter(t *testing.T) { synctest.Test(t, testDamagedFooter) }
+
+func testDamagedFooter(t *testing.T) {
 	for _, buffered := range []bool{false, true} {
 		if buffered && testing.Short() {
 			continue
 		}
 		m := vfstest.NewMem(1)
+		m.SetPace(1)
 		o := testOptions(m, "/wal", 5)
 		o.Spares, o.Buffered = 1, buffered
 		l, err := writer.Create(o)
 		must(t, err)
-		var mu sync.Mutex
 		var wrong error
 		count, rng := map[string]int{}, rand.New(rand.NewPCG(1, 1))
 		m.SetHook(func(op vfstest.Op) {
 			disk := m.Kill()
-			mu.Lock()
-			defer mu.Unlock()
 			if wrong == nil && strings.HasPrefix(op.Name, "/wal/") &&
 				(op.Kind == vfstest.OpWrite || op.Kind == vfstest.OpSync) {
 				if wrong = damageFooters(o, disk, rng, count); wrong != nil {
@@ -46,11 +46,9 @@ func TestDamagedFooter(t *testing.T) {
 		}
 		m.SetHook(nil)
 		must(t, l.Close())
-		mu.Lock()
 		if wrong != nil || count["being written, torn"] == 0 || count["durable, corrupt"] == 0 {
 			t.Errorf("buffered %v: %v, %v", buffered, wrong, count)
 		}
-		mu.Unlock()
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,7 +29,18 @@ func testOptions(fsys vfs.FS, dir string, seed uint64) writer.Options {
 	return writer.Options{FS: fsys, Dir: dir, DirID: [16]byte{1, 2, 3}, Kind: wal.KindWAL, SegmentSize: 64 << 10,
 		FirstSegmentSize: 16 << 10, Spares: -1,
 		GroupBytes: 16 << 10, Idle: -1, Now: func() time.Time { return now },
-		Rand: rand.New(rand.NewPCG(seed, 7)).Uint64}
+		Rand: newGenerations(seed)}
+}
+
+// newGenerations returns a random source that the committer and the maintenance goroutine may call at the same time.
+func newGenerations(seed uint64) func() uint64 {
+	var mu sync.Mutex
+	rng := rand.New(rand.NewPCG(seed, 7))
+	return func() uint64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return rng.Uint64()
+	}
 }
 
 func inspectOptions(o writer.Options) Options {

@@ -3,8 +3,8 @@ package writer
 import (
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chronik.dev/chronik/broker/storage/finding"
@@ -21,17 +21,23 @@ func TestCrashChain(t *testing.T) {
 		seeds = 1
 	}
 	for seed := range seeds {
-		if err := crashChain(t, *crashFrom+seed); err != nil {
-			t.Fatalf("seed %d: %v", *crashFrom+seed, err)
-		}
+		seed += *crashFrom
+		synctest.Test(t, func(t *testing.T) {
+			noteRerun(t, seed)
+			if err := crashChain(t, seed); err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+		})
 	}
 }
 
 func crashChain(t *testing.T, seed uint64) error {
 	rng := rand.New(rand.NewPCG(seed, 17))
 	m := vfstest.NewMem(seed)
+	m.SetPace(seed)
 	o := testOptions(m, "/wal", seed)
-	o.Rand, o.Spares, o.Buffered = nil, int(seed%3)-1, seed%2 == 0
+	o.Spares = int(seed%3) - 1
+	o.Buffered = seed%2 == 0
 	o.Idle = []time.Duration{-1, 1, 20 * time.Microsecond}[rng.IntN(3)]
 	acked := map[wal.LSN]int64{} // value of each acknowledged frame
 	issued := map[wal.LSN]int64{}
@@ -41,15 +47,12 @@ func crashChain(t *testing.T, seed uint64) error {
 	value := int64(0)
 	for life := range 12 {
 		stop := rng.IntN(30)
-		var mu sync.Mutex // guards crash, calls and the crash's generator; the maintenance goroutine also makes calls
 		var crash *vfstest.Mem
 		calls, cut := 0, rand.New(rand.NewPCG(seed, uint64(life)))
 		for i := 0; i <= stop; i++ {
 			if i == stop { // the power fails at some call of the last append
 				at := rng.IntN(4)
 				m.SetHook(func(vfstest.Op) {
-					mu.Lock()
-					defer mu.Unlock()
 					if calls++; calls > at && crash == nil {
 						if crash = m.CrashClone(cut); cut.IntN(3) == 0 {
 							crash = m.Kill() // unsynced data can still be lost after the restart
@@ -62,24 +65,21 @@ func crashChain(t *testing.T, seed uint64) error {
 			lsn, err := l.AppendSync([]wal.Frame{f}, wal.Note{}, false)
 			must(t, err)
 			issued[lsn] = value
-			mu.Lock()
 			if crash == nil {
 				acked[lsn] = value
 			}
-			mu.Unlock()
 			if rng.IntN(12) == 0 && i < stop {
 				freed = lsn / 2
 				must(t, l.FreeBelow(freed))
 			}
 		}
 		m.SetHook(nil)
-		mu.Lock()
 		if crash == nil {
 			crash = m.CrashClone(cut)
 		}
-		mu.Unlock()
 		must(t, l.Close())
 		m = crash
+		m.SetPace(seed)
 		o.FS = m
 		inv, err := checkChain(o, acked, issued, freed)
 		if err != nil {

@@ -4,12 +4,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"hash/crc32"
-	"hash/fnv"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,6 +18,7 @@ import (
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/test/testenv"
 )
 
 var (
@@ -31,12 +29,13 @@ var (
 // crashWorld runs one random history of a writer. At its system calls it takes the disk states that a power loss or a
 // kill would leave. It then inspects and resumes each.
 //
-// The seed fixes the whole run. It runs in virtual time, and each call to the disk takes a time that follows from the
-// seed, so the seed also decides how the committer and the maintenance goroutine interleave.
+// The seed fixes the whole run. The disks have a pace, so it also decides how the committer and the maintenance
+// goroutine interleave.
 type crashWorld struct {
 	t     *testing.T
 	seed  uint64
 	kind  wal.Kind
+	rng   *rand.Rand
 	acked atomic.Uint64 // LSN
 	freed atomic.Uint64 // frames below it may be gone
 
@@ -52,11 +51,12 @@ type crashState struct {
 	disk         *vfstest.Mem
 	after        vfstest.Op
 	acked, freed wal.LSN
-	rng          *rand.Rand // for a second crash
 }
 
 func newCrashWorld(t *testing.T, seed uint64) *crashWorld {
-	w := &crashWorld{t: t, seed: seed, kind: wal.KindWAL, generations: counter(seed)}
+	w := &crashWorld{
+		t: t, seed: seed, kind: wal.KindWAL, rng: rand.New(rand.NewPCG(seed, 99)), generations: counter(seed),
+	}
 	if seed%3 == 0 {
 		w.kind = wal.KindRaft
 	}
@@ -80,12 +80,7 @@ func TestCrash(t *testing.T) {
 	for i := range uint64(seeds) {
 		seed := *crashFrom + i
 		synctest.Test(t, func(t *testing.T) {
-			defer func() {
-				if t.Failed() {
-					t.Logf("re-run: go test ./broker/storage/wal/writer -run 'TestCrash$' -crash.from %d -crash.seeds 1",
-						seed)
-				}
-			}()
+			noteRerun(t, seed)
 			w := newCrashWorld(t, seed)
 			w.run()
 			total.states += w.states
@@ -99,6 +94,10 @@ func TestCrash(t *testing.T) {
 	}
 }
 
+func noteRerun(t *testing.T, seed uint64) {
+	testenv.NoteRerun(t, "./broker/storage/wal/writer", "-crash.from=%d -crash.seeds=1", seed)
+}
+
 // TestCrashIsRepeatable checks that the line which a failed TestCrash prints leads to the same states.
 func TestCrashIsRepeatable(t *testing.T) {
 	describe := func(seed uint64) (lines []string) {
@@ -106,8 +105,8 @@ func TestCrashIsRepeatable(t *testing.T) {
 			w := newCrashWorld(t, seed)
 			crashes, _ := w.writeHistory()
 			for _, c := range crashes {
-				lines = append(lines, fmt.Sprintf("%s, acknowledged %d, unsynced %d, next random number %d", c.after,
-					c.acked, c.disk.Unsynced(), c.rng.Uint64()))
+				lines = append(lines,
+					fmt.Sprintf("%s, acknowledged %d, unsynced %d", c.after, c.acked, c.disk.Unsynced()))
 			}
 		})
 		return lines
@@ -140,103 +139,57 @@ func (w *crashWorld) run() {
 	}
 }
 
-// afterEachCall makes each call that changes a disk take some time, and then calls a function with a random source
-// that belongs to this call alone. The goroutines therefore draw the same numbers, whichever of them runs first.
-func afterEachCall(m *vfstest.Mem, seed uint64, do func(vfstest.Op, *rand.Rand)) {
-	m.SetHook(func(op vfstest.Op) {
-		if op.Kind == vfstest.OpRead {
-			return
-		}
-		call := fnv.New64a()
-		fmt.Fprint(call, op.Kind, op.Name, op.Off, time.Now().UnixNano())
-		rng := rand.New(rand.NewPCG(seed, call.Sum64()))
-		time.Sleep(randomPause(rng))
-		do(op, rng)
-	})
-}
-
-// delayedWrites is a disk whose writes begin a moment after their call. A goroutine that wakes another one and then
-// writes would otherwise race with it.
-type delayedWrites struct{ vfs.FS }
-
-func (d delayedWrites) OpenFile(name string, flag int) (vfs.File, error) {
-	f, err := d.FS.OpenFile(name, flag)
-	if err != nil {
-		return nil, err
-	}
-	return delayedFile{f, time.Duration(1 + crc32.ChecksumIEEE([]byte(name))%1000)}, nil
-}
-
-type delayedFile struct {
-	vfs.File
-	delay time.Duration // differs between the files
-}
-
-func (f delayedFile) WriteAt(p []byte, off int64) (int, error) {
-	time.Sleep(f.delay)
-	return f.File.WriteAt(p, off)
-}
-
-// randomPause is long at times, so that one goroutine can take many steps during a single step of another.
-func randomPause(rng *rand.Rand) time.Duration {
-	limit := 100 * time.Microsecond
-	if rng.IntN(8) == 0 {
-		limit = 3 * time.Millisecond
-	}
-	return time.Microsecond + time.Duration(rng.Int64N(int64(limit)))
-}
-
 // writeHistory returns the states of crashes during a history, and that of a power loss after its end. Half of the
 // seeds use direct I/O, and half use spares.
 func (w *crashWorld) writeHistory() (crashes []crashState, closed crashState) {
 	m := vfstest.NewMem(w.seed)
-	o := w.options(delayedWrites{m})
+	m.SetPace(w.seed)
+	o := w.options(m)
 	o.Buffered = w.seed%2 == 0
 	if w.seed%4 < 2 {
 		o.Spares = 2
 	}
 	o.Idle = []time.Duration{-1, 1, 50 * time.Microsecond}[w.seed%3]
-	var mu sync.Mutex
-	var isCreated atomic.Bool
-	afterEachCall(m, w.seed, func(op vfstest.Op, rng *rand.Rand) {
-		if !isCreated.Load() || rng.IntN(3) > 0 {
-			return
-		}
-		c := w.notePromises(crashState{after: op, rng: rng})
-		if rng.IntN(3) == 0 {
-			c.disk = m.Kill() // a later power loss can still lose the unsynced writes
-		} else {
-			c.disk = m.CrashClone(rng)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		crashes = append(crashes, c)
-	})
 	l, err := Create(o)
 	must(w.t, err)
-	isCreated.Store(true)
-	rng := rand.New(rand.NewPCG(w.seed, 99))
+	m.SetHook(func(op vfstest.Op) {
+		if w.rng.IntN(3) == 0 {
+			crashes = append(crashes, w.newCrashState(w.crashedDisk(m), op))
+		}
+	})
 	for range 60 {
-		time.Sleep(randomPause(rng))
-		w.step(l, rng)
+		w.pause()
+		w.step(l)
 	}
-	time.Sleep(randomPause(rng))
+	w.pause()
 	must(w.t, l.Close())
-	return crashes, w.notePromises(crashState{disk: m.CrashClone(rng)})
+	return crashes, w.newCrashState(m.CrashClone(w.rng), vfstest.Op{})
 }
 
-func (w *crashWorld) notePromises(c crashState) crashState {
-	c.acked = wal.LSN(w.acked.Load())
-	c.freed = wal.LSN(w.freed.Load())
-	return c
+// pause lets the goroutines of the log take their next steps, so that the test does not race with them.
+func (w *crashWorld) pause() {
+	time.Sleep(1 + time.Duration(w.rng.Int64N(int64(200*time.Microsecond))))
 }
 
-func (w *crashWorld) step(l *Log, rng *rand.Rand) {
-	n, size := 1+rng.IntN(4), rng.IntN(9000)
-	if rng.IntN(3) > 0 {
+// crashedDisk returns the disk after a power loss or after a kill. After a kill, a later power loss can still lose the
+// unsynced writes.
+func (w *crashWorld) crashedDisk(m *vfstest.Mem) *vfstest.Mem {
+	if w.rng.IntN(3) == 0 {
+		return m.Kill()
+	}
+	return m.CrashClone(w.rng)
+}
+
+func (w *crashWorld) newCrashState(disk *vfstest.Mem, after vfstest.Op) crashState {
+	return crashState{disk: disk, after: after, acked: wal.LSN(w.acked.Load()), freed: wal.LSN(w.freed.Load())}
+}
+
+func (w *crashWorld) step(l *Log) {
+	n, size := 1+w.rng.IntN(4), w.rng.IntN(9000)
+	if w.rng.IntN(3) > 0 {
 		size /= 20
 	}
-	if rng.IntN(50) == 0 {
+	if w.rng.IntN(50) == 0 {
 		size = 80 << 10 // larger than a segment
 	}
 	next := l.Next()
@@ -258,8 +211,8 @@ func (w *crashWorld) step(l *Log, rng *rand.Rand) {
 		})
 		must(w.t, <-done)
 	}
-	if rng.IntN(10) == 0 {
-		time.Sleep(randomPause(rng))
+	if w.rng.IntN(10) == 0 {
+		w.pause()
 		free := wal.LSN(w.acked.Load()) / 2
 		w.freed.Store(uint64(free))
 		must(w.t, l.FreeBelow(free))
@@ -280,18 +233,18 @@ func (w *crashWorld) check(c crashState) error {
 		w.tails++
 	}
 	var interrupted []crashState
-	var isResumed atomic.Bool
-	afterEachCall(c.disk, c.rng.Uint64(), func(op vfstest.Op, rng *rand.Rand) {
-		if !isResumed.Load() && rng.IntN(8) == 0 {
+	c.disk.SetPace(w.seed)
+	c.disk.SetHook(func(op vfstest.Op) {
+		if w.rng.IntN(8) == 0 {
 			interrupted = append(interrupted,
-				crashState{disk: c.disk.CrashClone(rng), after: op, acked: c.acked, freed: c.freed})
+				crashState{disk: c.disk.CrashClone(w.rng), after: op, acked: c.acked, freed: c.freed})
 		}
 	})
 	l, err := resume(w.options(c.disk), inv, inspector.ResumeOptions{Incident: "test"})
 	if err != nil {
 		return err
 	}
-	isResumed.Store(true)
+	c.disk.SetHook(nil)
 	if err := w.checkResumed(l, c, inv, before); err != nil {
 		return err
 	}
@@ -320,6 +273,7 @@ func (w *crashWorld) finishResume(c crashState, first wal.LSN, before []wal.LSN)
 }
 
 func (w *crashWorld) resume(c crashState, inv *inspector.Inventory, before []wal.LSN) error {
+	c.disk.SetPace(w.seed)
 	l, err := resume(w.options(c.disk), inv, inspector.ResumeOptions{Incident: "test"})
 	if err != nil {
 		return err
@@ -397,10 +351,13 @@ func (w *crashWorld) read(c crashState) (*inspector.Inventory, []wal.LSN, error)
 }
 
 // TestCreateCrash crashes inside Create. The result must be a valid log, or have no manifest and no data.
-func TestCreateCrash(t *testing.T) {
+func TestCreateCrash(t *testing.T) { synctest.Test(t, testCreateCrash) }
+
+func testCreateCrash(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for seed := range uint64(30) {
 		m := vfstest.NewMem(seed)
+		m.SetPace(seed)
 		var clones []*vfstest.Mem
 		m.SetHook(func(vfstest.Op) { clones = append(clones, m.CrashClone(rng)) })
 		o := testOptions(m, "/wal", seed)
@@ -434,9 +391,12 @@ func TestCreateCrash(t *testing.T) {
 
 // TestHalfMade cuts the power while a segment file is created, and again while the log is resumed. Until then the file
 // is shorter than its header records, which is not damage.
-func TestHalfMade(t *testing.T) {
+func TestHalfMade(t *testing.T) { synctest.Test(t, testHalfMade) }
+
+func testHalfMade(t *testing.T) {
 	for _, kind := range []wal.Kind{wal.KindWAL, wal.KindRaft} {
 		m := vfstest.NewMem(1)
+		m.SetPace(1)
 		o := testOptions(m, "/wal", 4)
 		o.Kind = kind
 		l, err := Create(o)
@@ -458,6 +418,7 @@ func TestHalfMade(t *testing.T) {
 		must(t, left.SetBytes(half, b[:4608]))
 
 		var again []*vfstest.Mem
+		left.SetPace(1)
 		left.SetHook(func(vfstest.Op) {
 			again = append(again, left.CrashMode(rand.New(rand.NewPCG(1, 1)), vfstest.None))
 		})
@@ -473,7 +434,8 @@ func TestHalfMade(t *testing.T) {
 			inv, err := inspector.Inspect(inspectOptions(o), nil)
 			must(t, err)
 			if worst := inv.Worst(); worst != finding.Notice && worst != finding.Torn {
-				t.Fatalf("%v: %s: %+v", kind, worst, inv.Findings)
+				t.Fatalf("after a crash in Resume, the log of kind %v is %s, want at worst torn: %+v", kind, worst,
+					inv.Findings)
 			}
 		}
 	}
