@@ -39,7 +39,7 @@ func failsTest(call *ast.CallExpr) bool {
 	if !ok || len(call.Args) == 0 {
 		return false
 	}
-	if receiver := lastName(method.X); receiver == "fmt" || receiver == "http" || receiver == "status" {
+	if slices.Contains([]string{"fmt", "http", "net", "status"}, lastName(method.X)) {
 		return false
 	}
 	return slices.Contains([]string{"Error", "Errorf", "Fatal", "Fatalf"}, method.Sel.Name)

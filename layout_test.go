@@ -153,7 +153,7 @@ func TestImports(t *testing.T) {
 			continue
 		}
 		for _, broken := range checkImports(p) {
-			t.Errorf("%s %s", p.ImportPath, broken)
+			t.Errorf("package %s %s", p.ImportPath, broken)
 		}
 	}
 }

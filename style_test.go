@@ -92,7 +92,7 @@ func checkAllFiles(t *testing.T, rules ...styleRule) {
 		}
 		for _, check := range rules {
 			check(s, func(line int, format string, args ...any) {
-				t.Errorf("%s:%d: %s", path, line, fmt.Sprintf(format, args...))
+				t.Errorf("%s:%d breaks a rule: %s", path, line, fmt.Sprintf(format, args...))
 			})
 		}
 	}

@@ -242,7 +242,7 @@ func TestSnapshotWithoutRoom(t *testing.T) {
 			disk.Inject(vfstest.Fault{Op: vfstest.OpCreate, Match: "/snapshots/", Times: -1, Err: cause})
 			put(25)
 			if st := n.Status(); st.Snapshots != 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("while no snapshot can be created, the status is %+v; want no snapshot", st)
 			}
 			disk.Clear()
 			time.Sleep(snapshotRetry)

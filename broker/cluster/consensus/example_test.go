@@ -2,6 +2,7 @@ package consensus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 
@@ -31,7 +32,7 @@ func Example() {
 	result, err := node.Propose(ctx, command)
 	// err: the command was not committed. result.Err: the state machine rejected it.
 	if err != nil || result.Err != nil {
-		log.Fatal(err, result.Err)
+		log.Fatal("propose: ", errors.Join(err, result.Err))
 	}
 	fmt.Println("producer ids from", result.FirstProducerID)
 	if err := node.Stop(); err != nil {

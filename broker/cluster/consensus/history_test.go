@@ -45,8 +45,9 @@ func TestHistories(t *testing.T) {
 		}
 		indexes += h.compared
 		if total++; t.Failed() {
-			t.Errorf("to reproduce: go test ./broker/cluster/consensus -run Histories -history.seed %d -history.runs 1",
-				seed)
+			t.Logf("seed %d fixes the faults, but not the scheduling or Raft's election timeouts; to repeat it until "+
+				"it fails: go test ./broker/cluster/consensus -run Histories -history.seed=%[1]d -history.runs=1 "+
+				"-count=1000 -failfast", seed)
 		}
 	}
 	tooLittle := verdicts[linearize.Done] < 100*total || verdicts[linearize.Exists] < total ||
@@ -139,7 +140,7 @@ func (h *historyRun) run(t *testing.T) {
 	h.waitConverged()
 	h.shutDown()
 	if h.mismatch != "" {
-		t.Error(h.mismatch)
+		t.Errorf("the members have diverged: %s", h.mismatch)
 	}
 }
 

@@ -136,7 +136,7 @@ func TestMembers(t *testing.T) {
 		last := g.nodes[leader].Status().LastIndex
 		all, err := g.nodes[leader].Members(t.Context())
 		if err != nil || len(all) != 3 {
-			t.Fatalf("%+v, %v", all, err)
+			t.Fatalf("Members = %+v, %v; want three", all, err)
 		}
 		for _, m := range all {
 			if here := m.ID != gone; m.Active != here || (m.Match == last) != here || m.Learner {
