@@ -45,8 +45,9 @@ func (l *Log) DeleteRecords(upTo int64, done func(logStart int64, err error)) {
 func (l *Log) moveLogStartLocked(to int64, done func(error)) {
 	l.enqueueLocked([]wal.Frame{l.newFrameLocked(wal.LogStart, to, 0, nil)},
 		&pendingWrite{finish: done, apply: func() {
-			// On a follower an earlier append may have been rolled back, which leaves the log end before to.
-			start := max(l.logStart, min(to, l.logEnd))
+			// On a follower an earlier append may have been rolled back. If the leader has sent its records again,
+			// their frames follow this one, and the WAL may still reject them.
+			start := max(l.logStart, min(to, l.syncedEnd))
 			l.gate.note(l.env.Gate, &l.offsets)
 			if l.env.ArchiveLimits == nil {
 				l.kept.releaseBelow(start, start)

@@ -69,6 +69,34 @@ func TestDeleteRecordsBehindARefusedAppend(t *testing.T) {
 	}
 }
 
+// TestLogStartDoesNotPassResentRecords has the WAL reject a follower's append and accept a later LogStart frame. The
+// leader has meanwhile sent the records again. They are not fsynced, so the log start must not pass them.
+func TestLogStartDoesNotPassResentRecords(t *testing.T) {
+	source := newRig(t)
+	leader := source.create(logstate.DefaultConfig())
+	leader.BeginEpoch(1)
+	source.mustAppend(leader, makeBatch(2, "a", -1, -1, -1, source.now))
+	excerpt, err := leader.ReadExcerpt(0, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRig(t)
+	r.connect(&fakeWAL{})
+	l := r.follower(logstate.DefaultConfig(), 1)
+	r.wal.sync(-1, nil)
+
+	l.AppendReplicated(excerpt, 1, func(int64, error) {})
+	l.MoveLogStart(2, 1, func(error) {})
+	r.wal.sync(1, writer.ErrNoSpace)
+	l.AppendReplicated(excerpt, 1, func(int64, error) {})
+	r.wal.sync(1, nil)
+	r.wal.sync(1, writer.ErrNoSpace)
+	if got := l.Offsets(); got != (Offsets{}) || l.HighWatermark() != 0 {
+		t.Errorf("after both appends were rejected, the offsets are %+v and the high watermark %d; want all 0", got,
+			l.HighWatermark())
+	}
+}
+
 // TestTruncationRefused checks that a truncation that the WAL rejects leaves the log unchanged and open.
 func TestTruncationRefused(t *testing.T) {
 	r := newRig(t)
