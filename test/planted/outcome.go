@@ -81,6 +81,7 @@ func (o *outcome) runCatcher(ctx context.Context, work string) {
 func (o *outcome) classify(err error) {
 	tests := failedTest.FindAllStringSubmatchIndex(o.output, -1)
 	panicked := strings.Index(o.output, "panic: ")
+	_, violation, isViolation := strings.Cut(o.output, "panic: invariant violated: ")
 	var exit *exec.ExitError
 	switch {
 	case err == nil && strings.Contains(o.output, "no tests to run"):
@@ -92,6 +93,12 @@ func (o *outcome) classify(err error) {
 		o.broken = fmt.Errorf("%s does not compile with %s:\n%s", o.catcher, o.name(), lastLines(o.output))
 	case strings.Contains(o.output, "panic: test timed out"):
 		o.broken = fmt.Errorf("%s took more than %v with %s", o.catcher, testTimeout, o.name())
+	case o.patch.reporter != "" && !strings.Contains(violation, o.patch.reporter+"("):
+		o.broken = fmt.Errorf("%s fails with %s, but no invariant check in %s has ended it:\n%s", o.catcher, o.name(),
+			o.patch.reporter, lastLines(o.output))
+	case isViolation:
+		o.caught = true
+		o.message = firstMessage(violation)
 	case tests != nil:
 		last := tests[len(tests)-1]
 		o.caught, o.test, o.message = true, o.output[last[2]:last[3]], firstMessage(o.output[last[1]:])

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -25,5 +26,22 @@ func TestCompileErrorIsNotCaught(t *testing.T) {
 	o.runCatcher(t.Context(), t.TempDir())
 	if o.caught || o.broken == nil || !strings.Contains(o.broken.Error(), "does not compile") {
 		t.Errorf("caught: %t, error: %v", o.caught, o.broken)
+	}
+}
+
+// TestViolationMustBeReportedAtItsPlace checks that a later effect does not count for a patch with "reported in:".
+func TestViolationMustBeReportedAtItsPlace(t *testing.T) {
+	failure := exec.Command("false").Run()
+	for output, wantCaught := range map[string]bool{
+		"panic: invariant violated: want 1 <= 0\n\nm/p.(*Log).truncate(0x1)\n": true,
+		"panic: invariant violated: want 1 <= 0\n\nm/p.(*Log).append(0x1)\n":   false,
+		"--- FAIL: TestRead (0.00s)\n    m/p.(*Log).truncate(0x1)\n":           false,
+	} {
+		o := outcome{patch: patch{name: "bug", reporter: "p.(*Log).truncate"}, output: output}
+		o.classify(failure)
+		if o.caught != wantCaught || (o.broken == nil) != wantCaught {
+			t.Errorf("with the output %q, caught is %t and the error %v; want caught %t", output, o.caught, o.broken,
+				wantCaught)
+		}
 	}
 }

@@ -21,11 +21,15 @@ const bugsDir = "test/planted/bugs"
 // by:" gives a command that must fail with the bug. Each "@@" starts a hunk in diff format, without line numbers. The
 // lines that begin with a space or a minus must occur exactly once in the package, ignoring layout and comments. They
 // are replaced by the lines that begin with a space or a plus.
+//
+// If the bug violates an invariant that the product checks, "reported in:" gives a function. A catcher then counts only
+// if that check ends it, with the function in the stack.
 type patch struct {
 	name        string // the file name without .patch
 	description string
 	dir         string
 	catchers    []string
+	reporter    string // the function of "reported in:", or ""
 	hunks       []hunk
 }
 
@@ -77,8 +81,10 @@ func parse(name, text string) (patch, error) {
 			p.dir = value
 		case key == "caught by":
 			p.catchers = append(p.catchers, value)
+		case key == "reported in":
+			p.reporter = value
 		case line != "":
-			return p, fmt.Errorf("line %d is none of in:, caught by: and @@", n+1)
+			return p, fmt.Errorf("line %d is none of in:, caught by:, reported in: and @@", n+1)
 		}
 	}
 	if p.description == "" || p.dir == "" || len(p.catchers) == 0 || len(p.hunks) == 0 {
