@@ -12,11 +12,10 @@ var procs = []int{1, 2, 16}
 
 const (
 	quickTime = time.Second           // a test that needs less CPU time is quick
-	tinyTime  = 50 * time.Millisecond // and one that needs less than this is tiny
-	tinyRuns  = 5                     // of a tiny test in each round
+	tinyTime  = 20 * time.Millisecond // and one that needs less than this is tiny
 
-	slowTimePerRound = 250 * time.Millisecond // what each of the other tests may use, on average
-	sequentialShare  = 0.1                    // of these runs, for a test without goroutines
+	tinyRuns = 5   // in each round
+	rareRuns = 0.1 // in each round, of a test that is slow or starts no goroutine
 )
 
 // batch is what one process runs: tests of one package.
@@ -29,17 +28,13 @@ type batch struct {
 // runsPerRound returns how often a test runs in a round, on average. A test without goroutines can still depend on the
 // order of a map, or on an earlier test.
 func (t *test) runsPerRound() float64 {
-	runs := 1.0
-	if t.cpuTime >= quickTime {
-		runs = slowTimePerRound.Seconds() / t.cpuTime.Seconds()
-	}
 	switch {
-	case !t.startsGoroutines:
-		return runs * sequentialShare
+	case !t.startsGoroutines || t.cpuTime >= quickTime:
+		return rareRuns
 	case t.cpuTime < tinyTime:
 		return tinyRuns
 	}
-	return runs
+	return 1
 }
 
 // rounds yields the batches of one round after the other, until ctx ends.

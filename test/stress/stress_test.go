@@ -70,10 +70,10 @@ func TestShareOfRuns(t *testing.T) {
 	const rounds = 160
 	pkg := &testPackage{}
 	want := map[*test]int{
-		{pkg: pkg, name: "tiny", cpuTime: time.Millisecond, startsGoroutines: true}:        800,
-		{pkg: pkg, name: "quick", cpuTime: 900 * time.Millisecond, startsGoroutines: true}: 160,
-		{pkg: pkg, name: "slow", cpuTime: 4 * time.Second, startsGoroutines: true}:         10,
-		{pkg: pkg, name: "sequential", cpuTime: time.Millisecond, credit: 0.5}:             16,
+		{pkg: pkg, name: "tiny", cpuTime: time.Millisecond, startsGoroutines: true}:             800,
+		{pkg: pkg, name: "quick", cpuTime: 900 * time.Millisecond, startsGoroutines: true}:      160,
+		{pkg: pkg, name: "slow", cpuTime: 4 * time.Second, startsGoroutines: true, credit: 0.5}: 16,
+		{pkg: pkg, name: "sequential", cpuTime: time.Millisecond, credit: 0.5}:                  16,
 	}
 	tests := slices.Collect(maps.Keys(want))
 	got := map[*test]int{}
