@@ -15,16 +15,28 @@ func (im *Image) checkChangesSince(earlier *Image) error {
 		}
 		for i := range topic.Partitions {
 			p := &topic.Partitions[i]
-			err := p.checkReplicas()
+			var old *Partition
 			if before != nil && i < len(before.Partitions) {
-				err = errors.Join(err, p.checkEpochsSince(&before.Partitions[i]))
+				old = &before.Partitions[i]
 			}
-			if err != nil {
+			if err := p.checkChangeFrom(old); err != nil {
 				return fmt.Errorf("at index %d, partition %s-%d is %+v: %w", im.Index, topic.Name, i, *p, err)
 			}
 		}
 	}
 	return nil
+}
+
+// checkChangeFrom checks a partition after a command. old is nil if the command has created it.
+func (p *Partition) checkChangeFrom(old *Partition) error {
+	if old == nil {
+		return p.checkReplicas()
+	}
+	// The offline tools also apply commands to incomplete states, such as that of an archive, which has no ISRs.
+	if old.checkReplicas() != nil {
+		return nil
+	}
+	return errors.Join(p.checkReplicas(), p.checkEpochsSince(old))
 }
 
 func (p *Partition) checkReplicas() error {
