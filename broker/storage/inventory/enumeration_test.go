@@ -509,7 +509,7 @@ func (v *verdict) elect(a replica.Assignment, s replica.Survey) (d replica.Decis
 		for _, c := range v.evidence.Copies {
 			summary := replica.Summary{
 				Node: c.Node, Epochs: c.Epochs, Start: c.Start, End: c.End, HighWatermark: c.HighWatermark,
-				Expected: c.Expected, State: stateOf(c), LossAccepted: hasAccepted[c.Node],
+				Expected: c.Expected, State: stateOf(c), Corrupt: c.IsDamaged, LossAccepted: hasAccepted[c.Node],
 			}
 			if c.Node == a.Leader {
 				s.Own = summary
