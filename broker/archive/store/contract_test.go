@@ -212,7 +212,13 @@ func allRequests(ctx context.Context, s store.Store) map[store.Operation]error {
 // expectFailure checks that every request fails with the URL and the advice, and that none reports a missing object.
 func expectFailure(t *testing.T, url string, o store.Options, kind error, advice string) {
 	t.Helper()
-	for op, err := range allRequests(t.Context(), mustOpen(t, url, o)) {
+	expectStoreFailure(t, mustOpen(t, url, o), url, kind, advice)
+}
+
+// expectStoreFailure is like expectFailure, for a store that is already open.
+func expectStoreFailure(t *testing.T, s store.Store, url string, kind error, advice string) {
+	t.Helper()
+	for op, err := range allRequests(t.Context(), s) {
 		if err == nil || errors.Is(err, store.ErrNotFound) || (kind != nil && !errors.Is(err, kind)) ||
 			!strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s = %v; want %v with %s and %q", op, err, kind, url, advice)

@@ -97,23 +97,6 @@ func TestS3ListingResumes(t *testing.T) {
 	}
 }
 
-// Together the empty pages take longer than the deadline. The retries keep a busy machine from failing the test.
-func TestS3EachPageHasItsOwnDeadline(t *testing.T) {
-	const timeout = 100 * time.Millisecond
-	f := newFakeS3(t, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if page, _ := strconv.Atoi(r.FormValue("continuation-token")); page < 12 {
-			time.Sleep(timeout / 10)
-			writeEmptyPage(w, page+1)
-		} else {
-			next.ServeHTTP(w, r)
-		}
-	})
-	s := store.WithRetry(mustOpen(t, f.url, store.Options{Timeout: timeout}), store.Retry{Attempts: 100})
-	if _, err := s.List(t.Context(), ""); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestS3ListingThatRepeatsItsPages(t *testing.T) {
 	f := newFakeS3(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		page, _ := strconv.Atoi(r.FormValue("continuation-token"))

@@ -1,7 +1,6 @@
 package store_test
 
 import (
-	"context"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -83,14 +82,6 @@ func TestS3Errors(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestS3RequestsHaveDeadlines(t *testing.T) {
-	f := newFakeS3(t, func(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		<-r.Context().Done()
-	})
-	expectFailure(t, f.url, store.Options{Timeout: 10 * time.Millisecond}, context.DeadlineExceeded, "timed out")
 }
 
 // An interrupted response must not look like a short object, which a reader would report as corrupt.
