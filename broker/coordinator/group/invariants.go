@@ -58,8 +58,8 @@ func (g *Group) checkReferences(ids map[string]bool) error {
 func (g *Group) checkState() error {
 	hasGeneration := g.state == CompletingRebalance || g.state == Stable
 	switch {
-	case hasGeneration && (len(g.members) == 0 || g.protocol == ""), g.state == Empty && len(g.members) > 0:
-		return fmt.Errorf("it has %d members and the protocol %q", len(g.members), g.protocol)
+	case hasGeneration && len(g.members) == 0, g.state == Empty && len(g.members) > 0:
+		return fmt.Errorf("it has %d members", len(g.members))
 	case (g.joinDeadline != 0) != (g.state == PreparingRebalance):
 		return fmt.Errorf("it has the join deadline %d", g.joinDeadline)
 	}

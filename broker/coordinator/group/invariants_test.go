@@ -138,3 +138,25 @@ func (w *walk) take(t *rapid.T, e Effects) {
 		w.tickets = append(w.tickets, p.Ticket)
 	}
 }
+
+// TestUpgradeWhileMemberWaits upgrades a group in which a member has waited for its assignment for longer than its
+// session. The response ends its wait, and the group must not be left with a member that has no session.
+func TestUpgradeWhileMemberWaits(t *testing.T) {
+	g := New("g", 1000, Settings{InitialRebalanceDelay: 100, MaxSize: 10})
+	for token, suffix := range []string{"a", "b"} {
+		g.Join(1000, JoinRequest{
+			Token: Token(token + 1), ClientID: "c", MemberIDSuffix: suffix, SessionTimeout: 10_000,
+			RebalanceTimeout: 300_000, ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}},
+		})
+	}
+	g.Tick(1100)
+	g.Tick(1200)
+	g.Sync(1300, SyncRequest{Token: 3, MemberID: "c-b", Generation: 1})
+	g.renewSession(9000, g.member("c-a"))
+	g.Tick(12_000)
+	replies := g.FinishUpgrade(12_001).Synced
+	if len(replies) != 1 || replies[0].Token != 3 || replies[0].Result.Code != RebalanceInProgress {
+		t.Errorf("FinishUpgrade replies %+v, want REBALANCE_IN_PROGRESS for the waiting request", replies)
+	}
+	checkStep(t, g)
+}

@@ -84,12 +84,12 @@ func (g *Group) FinishUpgrade(now int64) Effects {
 		g.replyToJoin(m, JoinResult{Code: RebalanceInProgress, Generation: -1, MemberID: m.id})
 		g.replyToSync(m, SyncResult{Code: RebalanceInProgress})
 	}
-	e := g.takeEffects()
 	fresh := New(g.id, now, g.settings)
+	fresh.effects = g.effects
 	// The ticket counter is kept, so that a late result of an old write cannot be taken for that of a new one.
 	fresh.offsets, fresh.lastTicket = g.offsets, g.lastTicket
 	*g = *fresh
-	return e
+	return g.takeEffects()
 }
 
 // IsPersisting reports whether group metadata is being written, so that the responses to some members are still open.

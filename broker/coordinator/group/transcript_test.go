@@ -272,6 +272,10 @@ func checkStep(t interface{ Fatalf(string, ...any) }, g *Group) {
 	if err := g.checkInvariants(); err != nil {
 		t.Fatalf("after the step: %v", err)
 	}
+	// A client may name its protocol "", but none of these tests does.
+	if (g.state == CompletingRebalance || g.state == Stable) && g.protocol == "" {
+		t.Fatalf("the group is in the state %s without a protocol", g.state)
+	}
 	if len(g.effects.Joined)+len(g.effects.Synced)+len(g.effects.Persist) > 0 {
 		t.Fatalf("effects were not taken: %+v", g.effects)
 	}
