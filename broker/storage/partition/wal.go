@@ -75,8 +75,9 @@ func (l *Log) enqueueLocked(frames []wal.Frame, w *pendingWrite) {
 
 func (l *Log) writeToWALLocked(frames []wal.Frame, w *pendingWrite) {
 	// The WAL may call back before Append returns. The callback waits for mu, so it sees the LSN that is set here.
-	l.enqueuedLSN = l.env.WAL.Append(frames, w.onWALSync)
-	w.lsn = l.enqueuedLSN
+	w.lsn = l.env.WAL.Append(frames, w.onWALSync)
+	// A WAL that is closed returns 0, and its callback takes the log offline.
+	l.enqueuedLSN = max(l.enqueuedLSN, w.lsn)
 	l.tailBlock.noteSubmitted(w)
 }
 

@@ -279,3 +279,22 @@ func TestRetentionWithPendingFrame(t *testing.T) {
 		t.Errorf("the log starts at %d, want 2", l.LocalStart())
 	}
 }
+
+// closedWAL rejects every frame without giving it an LSN, as a writer.Log does after Close.
+type closedWAL struct{ *fakeWAL }
+
+func (closedWAL) Append(_ []wal.Frame, done func(error)) wal.LSN {
+	go done(writer.ErrClosed)
+	return 0
+}
+
+func TestAppendToClosedWAL(t *testing.T) {
+	r := newRig(t)
+	l, _ := r.newManualLog(logstate.DefaultConfig())
+	r.env.WAL = closedWAL{r.wal}
+	done := make(chan error, 1)
+	l.Append(makeBatch(1, "b", -1, -1, -1, r.now), AppendInfo{}, func(_ Appended, err error) { done <- err })
+	if err := <-done; !errors.Is(err, ErrOffline) {
+		t.Errorf("the append returns %v, want %v", err, ErrOffline)
+	}
+}
