@@ -39,6 +39,9 @@ func buildTests(ctx context.Context, o options, dir string) ([]*test, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(packages) == 0 {
+		return nil, fmt.Errorf("%s has no tests", strings.Join(o.packages, " "))
+	}
 	var tests []*test
 	for i, group := range groupByDistinctNames(packages) {
 		groupDir := filepath.Join(dir, strconv.Itoa(i))

@@ -3,6 +3,8 @@
 //	make stress STRESS='-for 1h'
 //	make stress PACKAGES=./broker/cluster/consensus STRESS='-for 1m -run TestStartRefuses'
 //
+// Make removes a single $, so the end of a pattern is written as $$ or \b.
+//
 // It builds the tests of each package once, and runs each test alone to learn its CPU time and whether it starts
 // goroutines. It then repeats the tests in rounds, in shuffled order and with GOMAXPROCS of 1, 2 and 16, in more
 // processes than the machine has processors. Cheap tests that start goroutines get the most runs.
@@ -13,14 +15,17 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -50,7 +55,7 @@ func main() {
 	o.packages = flag.Args()
 	o.buildFlags = strings.Fields(*build)
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	failures, err := stress(ctx, o, os.Stdout)
 	stop()
 	if err != nil {
@@ -64,11 +69,16 @@ func main() {
 
 // stress repeats the tests until the time is up or ctx ends, and returns the number of failures.
 func stress(ctx context.Context, o options, out io.Writer) (failures int, err error) {
-	if o.processes < 1 {
-		return 0, fmt.Errorf("-p is %d; it must be at least 1", o.processes)
+	switch {
+	case len(o.packages) == 0:
+		return 0, errors.New("no package is named; run `make stress`, or add packages such as ./broker/...")
+	case o.processes < 1 || o.busy < 0 || o.duration < 0:
+		return 0, errors.New("-p must be at least 1, and -busy and -for must not be negative")
+	case strings.Contains(o.pattern, "/"):
+		return 0, fmt.Errorf("-run %s selects subtests; name only their test", o.pattern)
 	}
-	if err := os.MkdirAll(o.dir, 0o755); err != nil {
-		return 0, err
+	if _, err := regexp.Compile(o.pattern); err != nil {
+		return 0, fmt.Errorf("-run: %w", err)
 	}
 	scratch, err := os.MkdirTemp("", "stress")
 	if err != nil {
@@ -87,6 +97,9 @@ func stress(ctx context.Context, o options, out io.Writer) (failures int, err er
 		return 0, err
 	}
 
+	if ctx.Err() != nil {
+		return 0, errors.New("interrupted before each test had run once")
+	}
 	fmt.Fprintf(out, "repeating %d tests for %s; failures go to %s\n", len(tests), o.duration, o.dir)
 	if err := r.repeat(ctx, tests); err != nil {
 		return 0, err

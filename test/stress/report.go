@@ -27,19 +27,24 @@ type report struct {
 func (r *report) add(b batch, res result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if res.failure == nil {
+	// After a crash, the other tests of the batch are not known to have run.
+	hasFinished := res.failure == nil || strings.HasSuffix(res.output, "\nFAIL\n")
+	if hasFinished {
 		for _, t := range b.tests {
 			t.runs += b.count
 		}
+	}
+	if res.failure == nil {
 		return nil
 	}
 
-	// A panic ends the process, so the other tests of a failed batch are not known to have run.
 	r.failures++
 	var names []string
 	for _, t := range findFailed(b.tests, res.output) {
-		t.runs++
-		t.failures++
+		if !hasFinished {
+			t.runs++
+		}
+		t.failures += max(1, strings.Count(res.output, "--- FAIL: "+t.name+" ("))
 		names = append(names, t.name)
 	}
 	if r.failures > maxKeptFailures {
@@ -53,13 +58,13 @@ func (r *report) add(b batch, res result) error {
 	text := fmt.Sprintf("%v\nonce, in the same order: %s\n", res.failure, res.command)
 	text += fmt.Sprintf("repeatedly: make stress PACKAGES=%s STRESS=\"-short=%t -run '\\b(%s)\\b'\"\n\n%s",
 		pkg, r.isShort, strings.Join(names, "|"), res.output)
-	return os.WriteFile(file, []byte(text), 0o644)
+	return r.writeFile(file, text)
 }
 
 // findFailed returns the tests that the output names as failed. If it names none, as after a panic in a goroutine, it
 // returns those that appear in a stack, or else all.
 func findFailed(tests []*test, output string) []*test {
-	for _, formats := range [][]string{{"--- FAIL: %s ("}, {".%s(", ".%s.func"}} {
+	for _, formats := range [][]string{{"--- FAIL: %s ("}, {".%s(", ".%s.func", ".%s in goroutine"}} {
 		named := slices.DeleteFunc(slices.Clone(tests), func(t *test) bool {
 			return !slices.ContainsFunc(formats, func(format string) bool {
 				return strings.Contains(output, fmt.Sprintf(format, t.name))
@@ -107,5 +112,12 @@ func (r *report) finish(tests []*test) (failures int, err error) {
 	}
 	file := filepath.Join(r.dir, "runs.tsv")
 	fmt.Fprintf(r.out, "%d failures; the counts of each test are in %s\n", r.failures, file)
-	return r.failures, os.WriteFile(file, []byte(table.String()), 0o644)
+	return r.failures, r.writeFile(file, table.String())
+}
+
+func (r *report) writeFile(name, text string) error {
+	if err := os.MkdirAll(r.dir, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(name, []byte(text), 0o644)
 }

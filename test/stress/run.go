@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -90,7 +91,11 @@ func (r *runner) run(ctx context.Context, b batch, extraFlags ...string) (result
 	cmd := exec.CommandContext(ctx, pkg.binary, "-test.run="+pattern, "-test.timeout="+batchLimit.String())
 	cmd.Args = append(append(cmd.Args, flags...), extraFlags...)
 	cmd.Dir = pkg.dir
-	cmd.Env = append(cmd.Environ(), maxProcs)
+	// The scratch directory also takes the files of a test that crashes or is interrupted.
+	cmd.Env = append(cmd.Environ(), maxProcs, "TMPDIR="+r.scratch)
+	// In a process group of its own, a test does not get the terminal's interrupt, which would look like a failure.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Minute // for a process that a test has left behind, and that still has its output
 	output, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {

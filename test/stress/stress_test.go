@@ -36,7 +36,7 @@ func TestFindsAndKeepsFailure(t *testing.T) {
 
 	counts := readFile(t, filepath.Join(o.dir, "runs.tsv"))
 	for _, want := range []string{
-		`TestFailsWithManyProcessors\ttrue\t\d+\t\d+\t1\n`, `TestSequential\tfalse\t\d+\t\d+\t0\n`,
+		`TestFailsWithManyProcessors\ttrue\t\d+\t\d+\t[15]\n`, `TestSequential\tfalse\t\d+\t\d+\t0\n`,
 	} {
 		if !regexp.MustCompile(want).MatchString(counts) {
 			t.Errorf("no line of the counts matches %q:\n%s", want, counts)
@@ -87,6 +87,24 @@ func TestShareOfRuns(t *testing.T) {
 	for _, each := range tests {
 		if got[each] != want[each] {
 			t.Errorf("in %d rounds, the %s test runs %d times, want %d", rounds, each.name, got[each], want[each])
+		}
+	}
+}
+
+func TestFindFailed(t *testing.T) {
+	tests := []*test{{name: "TestA"}, {name: "TestAB"}}
+	for output, want := range map[string]string{
+		"--- FAIL: TestAB (0.00s)\nFAIL\n":                        "TestAB",
+		"panic: x\np.work()\ncreated by p.TestA in goroutine 7\n": "TestA",
+		"panic: x\np.TestAB.func1()\ncreated by time.goFunc\n":    "TestAB",
+		"panic: x\np.work()\ncreated by p.start in goroutine 7\n": "TestA TestAB",
+	} {
+		var names []string
+		for _, failed := range findFailed(tests, output) {
+			names = append(names, failed.name)
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("findFailed(%q) = %s, want %s", output, got, want)
 		}
 	}
 }
