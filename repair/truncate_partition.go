@@ -199,10 +199,12 @@ func (d *Draft) firstUnprovenOffset(id logstate.Identity, durableLSN wal.LSN) (i
 	return first, err
 }
 
-// eachBatch calls fn for every batch of an open partition.
+// eachBatch calls fn for every batch of an open partition, including those that do not match their CRC.
 func eachBatch(l *partition.Log, fn func(h *batch.Header, raw []byte) error) error {
 	for at := l.LocalStart(); at < l.LogEnd(); {
-		data, err := l.Read(partition.ReadRequest{Offset: at, UpTo: l.LogEnd(), MaxBytes: 1 << 20, AtLeastOne: true})
+		data, err := l.Read(partition.ReadRequest{
+			Offset: at, UpTo: l.LogEnd(), MaxBytes: 1 << 20, AtLeastOne: true, KeepsCorrupt: true,
+		})
 		if err != nil || len(data) == 0 { // compaction may have removed all remaining records
 			return err
 		}

@@ -64,6 +64,23 @@ func TestTruncatePartition(t *testing.T) {
 	}
 }
 
+// TestTruncateAtCorruptBatch removes a batch that no read of a node would return, and counts its records.
+func TestTruncateAtCorruptBatch(t *testing.T) {
+	n := startNode(t, vfstest.NewMem(1))
+	n.CreateTopic("t", 1, 1)
+	n.produce("t", 0, 3, "v")
+	n.produce("t", 0, 1, "damaged")
+	n.large = 10_000 // the WAL has a copy of the file's last block, which would repair the batch
+	n.produce("t", 0, 1, "last")
+	n.Stop()
+	corruptText(t, n.Disk, root+"/topics/t-0/00000000000000000000.log", "damaged")
+	p, n := repairAndStart(t, n.Disk, func(d *Draft) error { return TruncatePartition(d, "t", 0, 6) })
+	if got := n.read("t", 0); p.LossTotal != 4 || len(got) != 6 {
+		t.Errorf("the truncation at offset 6 states a loss of %d, and leaves %d records; want 4 and 6", p.LossTotal,
+			len(got))
+	}
+}
+
 // TestTruncatePartitionFiles checks that no file for offsets after the truncation point remains.
 func TestTruncatePartitionFiles(t *testing.T) {
 	n := startNode(t, vfstest.NewMem(1))

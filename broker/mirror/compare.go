@@ -168,6 +168,7 @@ func (w *worker) compareNext(
 	}
 	ours, err := log.Read(partition.ReadRequest{
 		Offset: c.Next, UpTo: log.HighWatermark(), MaxBytes: partitionBytes, AtLeastOne: true, Once: true,
+		KeepsCorrupt: true, // describeDifference names it
 	})
 	if err != nil {
 		return err

@@ -17,7 +17,7 @@ func (l *Log) FirstRecord(from, upTo int64) (offset, timestamp int64, err error)
 		if err != nil || len(raw) == 0 {
 			return -1, -1, err
 		}
-		h, err := batch.CheckStored(raw)
+		h, err := batch.Parse(raw)
 		if err == nil && h.LastOffset() < from {
 			err = errors.New("the batch ends before that offset")
 		}

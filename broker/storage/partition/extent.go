@@ -26,15 +26,14 @@ func (l *Log) Extent(r ReadRequest) *segment.Extent {
 		return nil
 	}
 	l.noteFileRead()
-	i, replicated := findSegment(segs, r.Offset), l.cfg.Load().Replicated
+	i := findSegment(segs, r.Offset)
 	req := segment.ReadRequest{
 		Bounds: l.segmentBounds(segs, i, start, flushed), Offset: r.Offset, UpTo: upTo, MaxBytes: r.MaxBytes,
 		Pace: l.paceReads(r.Work),
 	}
-	// Read corrects leader epochs and, for a replicated log, detects corruption. Batches that need either must not be
-	// sent directly.
+	// Read corrects leader epochs and detects corruption. Batches that need either must not be sent directly.
 	return segs[i].Extent(req, func(h *batch.Header, pos int64) bool {
-		return epochs.epochOf(h) == h.LeaderEpoch && (!replicated || isBatchIntact(segs[i], pos, h.Size()))
+		return epochs.epochOf(h) == h.LeaderEpoch && isBatchIntact(segs[i], pos, h.Size())
 	})
 }
 

@@ -22,11 +22,12 @@ func TestExtent(t *testing.T) {
 		upTo       int64
 		replicated bool
 	}{
-		"all":                     {-1, 9, math.MaxInt64, true},
-		"up to an offset":         {-1, 4, 5, false},
-		"a wrong offset":          {7, 5, math.MaxInt64, false},
-		"a wrong leader epoch":    {15, 5, math.MaxInt64, false},
-		"corruption in a replica": {1000, 5, math.MaxInt64, true},
+		"all":                            {-1, 9, math.MaxInt64, true},
+		"up to an offset":                {-1, 4, 5, false},
+		"a wrong offset":                 {7, 5, math.MaxInt64, false},
+		"a wrong leader epoch":           {15, 5, math.MaxInt64, false},
+		"corruption in the only replica": {1000, 5, math.MaxInt64, false},
+		"corruption in a replica":        {1000, 5, math.MaxInt64, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, cfg := newRig(t), logstate.DefaultConfig()

@@ -25,6 +25,9 @@ type ReadRequest struct {
 	Unsynced   bool // read up to the log end, so that leader and followers fsync in parallel
 	Once       bool // the reader will not return for newer data, so bulk writes need not use the page cache
 	Deleted    bool // Offset may be below the log start, down to ArchiveState.First
+	// KeepsCorrupt also returns the batches that do not match their CRC. It is for callers that compare or remove them,
+	// and never for a client.
+	KeepsCorrupt bool
 
 	// Work is the kind of I/O as which a read from the disk is scheduled. The zero value does not wait.
 	Work iosched.Work
@@ -34,7 +37,7 @@ type ReadRequest struct {
 
 // Read returns batches as they are stored, or nil at the end of the log. One call reads either from the files or from
 // the in-memory tail, never from both. It returns ErrOffsetOutOfRange if Offset is before the log start or after the
-// log end.
+// log end. The result ends before a batch that does not match its CRC, and a read of that batch fails.
 func (l *Log) Read(r ReadRequest) ([]byte, error) {
 	for {
 		l.mu.Lock()
@@ -55,10 +58,8 @@ func (l *Log) Read(r ReadRequest) ([]byte, error) {
 		if l.isKnownGap(err) {
 			continue
 		}
-		if err == nil && l.Config().Replicated {
+		if err == nil && !r.KeepsCorrupt {
 			out, err = l.intactPrefix(out)
-		} else if err == nil {
-			l.noteCorruptBatch(out)
 		}
 		if len(out) > 0 || err != nil || next == r.Offset {
 			l.reportDamage(err)
@@ -75,28 +76,6 @@ func (l *Log) reportDamage(err error) {
 	if errors.As(err, &bad) && l.env.OnDamage != nil {
 		l.env.OnDamage(l, err)
 	}
-}
-
-// intactPrefix returns the batches before the first corrupted one, or an error if the first batch is corrupted. It is
-// used for replicated logs, where another replica can supply an intact copy.
-func (l *Log) intactPrefix(raw []byte) ([]byte, error) {
-	intactSize := 0
-	err := batch.Each(raw, func(h batch.Header, one []byte) error {
-		if _, err := batch.CheckStored(one); err != nil {
-			return &segment.Error{
-				File: l.Name(), Offset: -1, Code: finding.BadBatch, Detail: fmt.Sprintf("offset %d", h.BaseOffset),
-				Err: err,
-			}
-		}
-		intactSize += len(one)
-		return nil
-	})
-	// The intact batches are served, and reporting the corruption now lets the repair begin before a read fails.
-	if intactSize > 0 {
-		l.reportDamage(err)
-		return raw[:intactSize:intactSize], nil
-	}
-	return nil, err
 }
 
 // checkReadLocked validates a request and returns the offset up to which it may read.
