@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -32,6 +31,7 @@ type consumer struct {
 	outages    *remote.OutageReporter
 	session    *session.Session
 	timestamps timestampCache
+	retries    retries
 
 	decode  func(*kgo.Record) // sets decoded; nil without --decode
 	decoded schemas.Record    // of the current record
@@ -87,10 +87,10 @@ func (c *consumer) run(ctx context.Context, address string, opts []kgo.Opt, posi
 			}
 			pollCtx, cancel = context.WithTimeout(ctx, wait)
 		}
-		fetches := client.PollRecords(pollCtx, maxRecords)
+		fetches, failures := c.poll(pollCtx, client, maxRecords)
 		idle := pollCtx.Err() != nil
 		cancel()
-		if err := c.processFetches(ctx, client, fetches); err != nil {
+		if err := c.processFetches(ctx, client, fetches, failures); err != nil {
 			c.reason = "failure"
 			return err
 		}
@@ -136,7 +136,7 @@ func (c *consumer) newClient(
 			// An out-of-range offset is an error, so that no records are skipped silently.
 			kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 	}
-	s, err := c.o.Connect(ctx, opts...)
+	s, err := c.o.Connect(ctx, append(opts, kgo.KeepRetryableFetchErrors())...) // see poll
 	if err != nil {
 		return nil, err
 	}
@@ -165,27 +165,27 @@ func (c *consumer) onRevoked(_ context.Context, _ *kgo.Client, topics map[string
 }
 
 // processFetches prints the records of one poll, flushes the output, and only then commits their offsets.
-func (c *consumer) processFetches(ctx context.Context, client *kgo.Client, fetches kgo.Fetches) error {
+func (c *consumer) processFetches(
+	ctx context.Context, client *kgo.Client, fetches kgo.Fetches, failures []kgo.FetchError,
+) error {
 	var corrupt []int32
-	for _, e := range fetches.Errors() {
+	for _, e := range failures {
 		if truncated, ok := errors.AsType[*kgo.ErrDataLoss](e.Err); ok {
 			if c.o.group == "" || !c.isSkipped(ctx, client, truncated) {
 				return c.truncatedLogError(truncated)
 			}
 			continue
 		}
-		// The client library has no type for this error.
-		if strings.HasPrefix(e.Err.Error(), "encoded crc ") {
+		if errors.Is(e.Err, errCorruptBatch) {
 			corrupt = append(corrupt, e.Partition)
-		} else if !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled) {
-			action := fmt.Sprintf("read %s-%d", e.Topic, e.Partition)
-			if e.Topic == "" { // an error of the group belongs to no partition
-				action = "read " + c.topic
-			}
-			return c.session.RequestError(action, e.Err,
-				append(session.Needs(acl.Topic, acl.Read, c.topic),
-					session.Needs(acl.Group, acl.Read, c.o.group)...)...)
+			continue
 		}
+		action := fmt.Sprintf("read %s-%d", e.Topic, e.Partition)
+		if e.Topic == "" { // an error of the group belongs to no partition
+			action = "read " + c.topic
+		}
+		return c.session.RequestError(action, e.Err,
+			append(session.Needs(acl.Topic, acl.Read, c.topic), session.Needs(acl.Group, acl.Read, c.o.group)...)...)
 	}
 	// The records before a corrupt batch are intact.
 	if err := c.printAndCommit(ctx, client, fetches); err != nil {
