@@ -87,7 +87,7 @@ func (s *simulation) damageHistory(t *topic, a arguments) {
 	if a[1] == "put-back" {
 		s.Must(disk.Rename(spare, name))
 	} else {
-		s.damagedPacks = append(s.damagedPacks, name)
+		s.damagedPacks = append(s.damagedPacks, pack.Name)
 	}
 	result := map[string]effect{"put-back": packPutBack, "check": packRewritten, "return": packRewritten}[a[1]]
 	s.require("the damage of a history pack stays", world.Retry(2*time.Minute, func() error {

@@ -105,8 +105,9 @@ func (s *simulation) checkStatedLoss(t *topic, output string) {
 		id := ident.TopicPartition{TopicID: t.id, Partition: int32(stated.number(4))}
 		lost, intact := archive.Range{First: int64(stated.number(1)), End: int64(stated.number(2)) + 1}, remains{}
 		for _, file := range s.ArchiveDisk().Files() {
-			owner, _, isPack := archive.ParseHistoryName(strings.TrimPrefix(file, t.home.archiveDir+"/"))
-			if !isPack || owner != id || slices.Contains(s.damagedPacks, file) {
+			name := strings.TrimPrefix(file, t.home.archiveDir+"/")
+			owner, _, isPack := archive.ParseHistoryName(name)
+			if !isPack || owner != id || slices.Contains(s.damagedPacks, name) {
 				continue
 			}
 			if data, err := s.ArchiveDisk().Bytes(file); err == nil { // the cluster may have deleted it

@@ -41,7 +41,7 @@ type simulation struct {
 	disasters   int
 	strikesSoon bool // the next disaster does not wait for a healthy cluster
 
-	damagedPacks []string // the paths of the history packs that were damaged and not put back
+	damagedPacks []string // the names of the history packs that were damaged and not put back
 }
 
 // site is a cluster, with the faults that it has had since it was last checked.
