@@ -70,14 +70,10 @@ func describeFiles(fsys vfs.FS, dir string, st logstate.State, cfg logstate.Conf
 	} else if err != nil {
 		return nil, err
 	}
-	l.Compacted = cfg.Compact || (st.End == 0 && ShowsCleaning(l))
-	if st.End == 0 {
-		scanner := &dirScanner{fs: fsys, dir: dir, result: &ScanResult{}}
-		if err := scanner.readSums(); err != nil {
-			return nil, err
-		}
-		scanner.applyEvidentMerges(l)
-	}
+	l.Compacted = cfg.Compact || ShowsCleaning(l)
+	scanner := &dirScanner{fs: fsys, dir: dir, result: &ScanResult{}}
+	_ = scanner.readSums() // checksums that cannot be read prove as little as missing ones
+	scanner.applyEvidentMerges(l, st.Segments)
 	l.End = st.End
 	if len(st.Epochs) > 0 {
 		l.Epochs = st.Epochs
@@ -88,7 +84,9 @@ func describeFiles(fsys vfs.FS, dir string, st logstate.State, cfg logstate.Conf
 		})
 		// Missing offsets count as compacted, and not as lost, only if the files have their checkpointed sizes.
 		switch {
-		case !exists && (cfg.Compact || (i > 0 && l.Segments[i-1].Exact)):
+		case !exists && i > 0 && listed.Base < l.Segments[i-1].MergedEnd:
+			// The cleaner has merged the segment into the previous one since the checkpoint.
+		case !exists && (l.Compacted || (i > 0 && l.Segments[i-1].Exact)):
 			l.Segments = slices.Insert(l.Segments, i, salvage.Segment{Base: listed.Base, Size: listed.Size})
 		case exists:
 			l.Segments[i].Exact = l.Segments[i].Size == listed.Size

@@ -77,7 +77,7 @@ func ScanDir(
 	}
 	f.applyReplacements(replaced)
 	l.Compacted = cfg.Compact || len(replaced) > 0 || ShowsCleaning(l)
-	f.applyEvidentMerges(l)
+	f.applyEvidentMerges(l, known.Segments)
 	cfg.Compact = l.Compacted
 	// The oldest snapshot has the state of producers whose batches retention has already deleted.
 	if at, err := logdir.ReadSnapshot(fsys, f.dir, bases[0]); err == nil {
@@ -250,11 +250,11 @@ type dirScanner struct {
 // readSums determines the size of each file at the last checkpoint. The entries of a file are in byte order, except
 // that an entry written after a truncation starts lower. The last entry therefore gives the size.
 func (ds *dirScanner) readSums() error {
+	ds.coveredBytes = map[int64]int64{}
 	sums, err := segment.OpenSums(ds.fs, ds.dir)
 	if err != nil {
 		return err
 	}
-	ds.coveredBytes = map[int64]int64{}
 	for _, s := range sums.Files() {
 		if s.Kind == segment.Log {
 			ds.coveredBytes[s.Base] = sums.End(s.Kind, s.Base)
@@ -288,11 +288,19 @@ func (ds *dirScanner) applyReplacements(replaced []logstate.Replacement) {
 }
 
 // applyEvidentMerges is like applyReplacements for the compactions whose frames are lost. A power loss can bring back
-// any file of the inputs, so it also drops those segments from the log.
-func (ds *dirScanner) applyEvidentMerges(l *salvage.Log) {
+// any file of the inputs, so it also drops those segments from the log. checkpointed has the segments of the
+// last checkpoint, which show a merge even if no file of its inputs is left.
+func (ds *dirScanner) applyEvidentMerges(l *salvage.Log, checkpointed []logstate.SegmentState) {
 	for i := 0; i+1 < len(l.Segments); i++ {
 		s := l.Segments[i]
-		overlaps := func(end int64) bool { return end > l.Segments[i+1].Base || ds.hasOrphanIndex(s.Base, end) }
+		overlaps := func(end int64) bool {
+			if end > l.Segments[i+1].Base || ds.hasOrphanIndex(s.Base, end) {
+				return true
+			}
+			// A segment also grows over a checkpointed one after a truncation, which is no sign of the cleaner.
+			isInside := func(c logstate.SegmentState) bool { return s.Base < c.Base && c.Base < end }
+			return l.Compacted && slices.ContainsFunc(checkpointed, isInside)
+		}
 		indexedEnd := l.IndexedEnd(s.Base)
 		if !l.Compacted && !overlaps(indexedEnd) {
 			continue
