@@ -5,13 +5,18 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
@@ -21,7 +26,7 @@ import (
 // RebuildIdentity rebuilds the identity file if no copy is usable or if it belongs to a different data directory. It
 // takes the directory ID from the state files in wal/ and raft/, and the cluster ID, node ID and Raft member ID from
 // the metadata. It returns ErrRefused if the state files have different directory IDs, or if the metadata does not show
-// which member this is. Without raft/, the directory gets a new identity.
+// which member this is. Without usable state in raft/, the directory gets a new identity.
 func RebuildIdentity(d *Draft) error {
 	owners := d.readOwners()
 	switch _, err := datadir.Inspect(d.FS, d.Dir); {
@@ -31,28 +36,35 @@ func RebuildIdentity(d *Draft) error {
 		return err
 	case len(owners) != 1 || owners[0].id == d.DirID || !owners[0].hasRaft:
 		return nil // wal/ alone may be the part that belongs to another directory
+	case !owners[0].hasWAL && !HasRaftState(d.FS, d.Dir):
+		return nil // an unusable raft/ alone proves nothing against the identity
 	default:
 		d.AddSummary("the identity belongs to directory %s, but all other files belong to a different directory",
 			ident.Hex(d.DirID))
 	}
-	if hasRaft, err := vfs.Exists(d.FS, d.Path(datadir.RaftDir)); err != nil {
-		return err
-	} else if !hasRaft && len(owners) <= 1 {
-		return d.createIdentity(owners)
+	if len(owners) == 0 {
+		owners = d.readSegmentOwners()
 	}
-	if len(owners) != 1 {
-		return fmt.Errorf(
-			"%w: the identity is unusable, and the other files do not have one common directory ID: %s; %s", ErrRefused,
-			listOwners(owners), identityAdvice)
+	// Unless the files agree on a directory ID, the Raft state may have any.
+	options := d.raftOptions(d.FS)
+	options.DirID = [16]byte{}
+	if len(owners) == 1 {
+		options.DirID = owners[0].id
 	}
-	// The remaining repairs use the recovered ID. The plan names no directory ID, because Apply would compare it with
-	// the identity that is being replaced.
-	d.DirID, d.plan.DirectoryID = owners[0].id, ""
-	v, err := raftdump.ReadRemains(d.raftOptions(d.FS))
+	v, err := raftdump.ReadRemains(options)
+	if isRaftStateMissing(err) {
+		return d.createIdentity(v)
+	}
 	if err != nil {
 		return fmt.Errorf("the identity must be rebuilt from the metadata, which cannot be read: %w; %s", err,
 			identityAdvice)
 	}
+	if len(owners) != 1 {
+		return ownersError(owners)
+	}
+	// The remaining repairs use the recovered ID. The plan names no directory ID, because Apply would compare it with
+	// the identity that is being replaced.
+	d.DirID, d.plan.DirectoryID = owners[0].id, ""
 	image := v.State.Image()
 	members := v.AllMembers()
 	id := datadir.Identity{ClusterID: image.ClusterID, DirectoryID: d.DirID, Bootstrapped: true}
@@ -74,13 +86,39 @@ func RebuildIdentity(d *Draft) error {
 	return datadir.RestoreIdentity(d.FS, d.Dir, id, uint64(d.Now.UnixMilli()))
 }
 
-// createIdentity gives a new identity to a directory that has lost raft/ too, so that no file has its cluster ID. It
-// keeps the directory ID of wal/, if owners has one.
-func (d *Draft) createIdentity(owners []owner) error {
-	if m := d.membership(); m.Member && !d.Standalone {
+// HasRaftState reports whether a data directory has Raft state that names its cluster. State that fails with I/O errors
+// or is of a newer release counts, because it may be intact.
+func HasRaftState(fsys vfs.FS, dataDir string) bool {
+	_, err := raftdump.ReadRemains(raftlog.Options{FS: fsys, Dir: filepath.Join(dataDir, datadir.RaftDir)})
+	return !isRaftStateMissing(err)
+}
+
+// isRaftStateMissing reports whether an error of raftdump.ReadRemains means that raft/ is missing, empty or unusable.
+func isRaftStateMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrMissing)
+}
+
+// createIdentity gives a new identity to a directory in which no file has the cluster ID. It keeps the directory ID of
+// wal/, if that has one. remains is what is left of the Raft state, and may be nil.
+func (d *Draft) createIdentity(remains *raftdump.Replayed) error {
+	evidence := d.membership().Evidence
+	if remains != nil && (len(remains.AllMembers()) > 1 || len(remains.State.Image().Brokers) > 1) {
+		evidence = "its Raft state lists other members"
+	}
+	if evidence != "" && !d.Standalone {
 		return fmt.Errorf("%w: this directory belongs to a cluster (%s), and a new identity would make it a cluster "+
 			"of its own; %s; only if no other node is left: %s",
-			ErrRefused, m.Evidence, identityAdvice, d.standaloneCommand())
+			ErrRefused, evidence, identityAdvice, d.standaloneCommand())
+	}
+	if err := d.removeUnusableRaft(); err != nil {
+		return err
+	}
+	owners := d.readOwners()
+	if len(owners) == 0 {
+		owners = d.readSegmentOwners()
+	}
+	if len(owners) > 1 {
+		return ownersError(owners)
 	}
 	nodeID := int32(-1)
 	if settings := config.LocateNodeFiles(d.base, d.Dir); settings != nil {
@@ -111,6 +149,19 @@ func (d *Draft) createIdentity(owners []owner) error {
 	return datadir.RestoreIdentity(d.FS, d.Dir, id, uint64(d.Now.UnixMilli()))
 }
 
+// removeUnusableRaft removes the files in raft/, which belong to the member ID that is lost with the identity.
+func (d *Draft) removeUnusableRaft() error {
+	entries, err := d.FS.ReadDir(d.Path(datadir.RaftDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if len(entries) == 0 {
+		return nil
+	}
+	d.AddSummary("raft/ has no usable state, so its files are moved to %s/", datadir.RepairsDir)
+	return vfs.RemoveAll(d.FS, d.Path(datadir.RaftDir))
+}
+
 // identityAdvice is the next step if the identity cannot be rebuilt.
 const identityAdvice = "restore identity.0 from a backup; on a member of a cluster, 'chronik recover' " +
 	"rebuilds it with the help of the other nodes"
@@ -138,6 +189,7 @@ func memberOf(directory [16]byte, image *metadata.Image, members []uint64) (node
 type owner struct {
 	id      [16]byte
 	files   []string
+	hasWAL  bool // one of the files is in wal/
 	hasRaft bool // one of the files is in raft/
 }
 
@@ -147,17 +199,45 @@ func (d *Draft) readOwners() (out []owner) {
 		{datadir.RaftDir, datadir.ManifestBase},
 		{datadir.RaftDir, datadir.HardStateBase}} {
 		id, ok := statefile.ReadDirectoryID(d.FS, d.Path(name[0], name[1]))
-		if !ok {
-			continue
+		if ok {
+			out = addOwner(out, id, name[0], name[1])
 		}
-		i := slices.IndexFunc(out, func(o owner) bool { return o.id == id })
-		if i < 0 {
-			i, out = len(out), append(out, owner{id: id})
-		}
-		out[i].files = append(out[i].files, name[0]+"/"+name[1])
-		out[i].hasRaft = out[i].hasRaft || name[0] == datadir.RaftDir
 	}
 	return out
+}
+
+// readSegmentOwners returns the directory IDs in the segments of wal/ and raft/. It reads both logs, so it is only for
+// a directory whose state files have no ID.
+func (d *Draft) readSegmentOwners() (out []owner) {
+	for _, log := range []struct {
+		dir  string
+		kind wal.Kind
+	}{{datadir.WALDir, wal.KindWAL}, {datadir.RaftDir, wal.KindRaft}} {
+		inv, err := inspector.Inspect(inspector.Options{FS: d.FS, Dir: d.Path(log.dir), Kind: log.kind}, nil)
+		// The repair of that log reports an error.
+		if err == nil && inv.DirID != [16]byte{} {
+			out = addOwner(out, inv.DirID, log.dir, "*.wal")
+		}
+	}
+	return out
+}
+
+// addOwner notes that a file in wal/ or raft/ has a directory ID.
+func addOwner(owners []owner, id [16]byte, dir, file string) []owner {
+	i := slices.IndexFunc(owners, func(o owner) bool { return o.id == id })
+	if i < 0 {
+		i = len(owners)
+		owners = append(owners, owner{id: id})
+	}
+	owners[i].files = append(owners[i].files, dir+"/"+file)
+	owners[i].hasWAL = owners[i].hasWAL || dir == datadir.WALDir
+	owners[i].hasRaft = owners[i].hasRaft || dir == datadir.RaftDir
+	return owners
+}
+
+func ownersError(owners []owner) error {
+	return fmt.Errorf("%w: the identity is unusable, and the other files do not have one common directory ID: %s; %s",
+		ErrRefused, listOwners(owners), identityAdvice)
 }
 
 func listOwners(owners []owner) string {

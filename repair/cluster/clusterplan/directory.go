@@ -109,7 +109,7 @@ func (d *directory) examine(base vfs.FS, r *request) (*examination, error) {
 				e.DirectoryID = id
 			}
 		}
-		e.HasRaft, _ = vfs.Exists(drafted.after, filepath.Join(d.path, datadir.RaftDir))
+		e.HasRaft = repair.HasRaftState(drafted.after, d.path)
 	}
 	return e, nil
 }

@@ -178,8 +178,8 @@ type examination struct {
 	// Unverified is the size of the partition logs if they were too large to be verified.
 	Unverified int64 `json:"unverified,omitempty"`
 	// These are set if the directory lacks an identity.
-	DirectoryID [16]byte `json:"directory_id"` // that of its WAL, or zero
-	HasRaft     bool     `json:"has_raft,omitempty"`
+	DirectoryID [16]byte `json:"directory_id"`       // that of its WAL, or zero
+	HasRaft     bool     `json:"has_raft,omitempty"` // see repair.HasRaftState
 }
 
 // change is what a step loses on one node.
