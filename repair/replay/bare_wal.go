@@ -50,12 +50,31 @@ func FindBareWAL(fsys vfs.FS, paths []string) *BareWAL {
 }
 
 // hasMoreThanWAL reports whether a directory has a node's identity, Raft state or partitions, or is an unfinished copy.
+// An empty file or directory counts as missing.
 func hasMoreThanWAL(fsys vfs.FS, dir string) bool {
+	if isUnfinished, _ := vfs.Exists(fsys, filepath.Join(dir, datadir.UnfinishedCopyFile)); isUnfinished {
+		return true
+	}
 	identity := statefile.Names(datadir.IdentityBase)
-	parts := []string{identity[0], identity[1], datadir.RaftDir, datadir.TopicsDir, datadir.UnfinishedCopyFile}
-	return slices.ContainsFunc(parts, func(name string) bool {
-		exists, _ := vfs.Exists(fsys, filepath.Join(dir, name))
-		return exists
+	parts := []string{identity[0], identity[1], datadir.RaftDir, datadir.TopicsDir}
+	return slices.ContainsFunc(parts, func(name string) bool { return hasContent(fsys, filepath.Join(dir, name)) })
+}
+
+// hasContent reports whether a path is a file with bytes, or a directory that has such a file or cannot be listed.
+func hasContent(fsys vfs.FS, path string) bool {
+	info, err := fsys.Stat(path)
+	if err != nil {
+		return false
+	}
+	if !info.IsDir() {
+		return info.Size() > 0
+	}
+	entries, err := fsys.ReadDir(path)
+	if err != nil {
+		return true
+	}
+	return slices.ContainsFunc(entries, func(e fs.FileInfo) bool {
+		return hasContent(fsys, filepath.Join(path, e.Name()))
 	})
 }
 
