@@ -342,7 +342,7 @@ func (a *application) stageAndCommit(
 	return goal, nil
 }
 
-// planAgain repeats a plan for the halted nodes, and fails unless it is still the approved one.
+// planAgain repeats a plan for the halted nodes, and fails unless the approval covers the result.
 func (a *application) planAgain(ctx context.Context, approved *planner) (*planner, error) {
 	if a.isOffline && !slices.ContainsFunc(approved.nodes, func(n *plannedNode) bool { return n.Staged.IsPending() }) {
 		return approved, nil // this command has just made the plan, and nothing has changed the files since
@@ -357,10 +357,24 @@ func (a *application) planAgain(ctx context.Context, approved *planner) (*planne
 	if err := p.run(ctx); err != nil {
 		return nil, err
 	}
-	if p.ID != approved.ID {
-		return nil, a.staleError()
+	if differences := p.listUnapproved(approved); len(differences) > 0 {
+		return nil, a.unapprovedError(approved, differences)
 	}
+	p.ID = approved.ID // the nodes store the ID of the order, so that a repeated command continues
 	return p, p.checkEstimate()
+}
+
+// unapprovedError rejects the plan for the halted nodes. A new plan for the running nodes may be the approved one
+// again, so the error also names the command that needs no halt.
+func (a *application) unapprovedError(approved *planner, differences []string) error {
+	halted := nameNodes(approved.haltedNodes())
+	next := "make a new plan"
+	if !a.isOffline {
+		next += fmt.Sprintf("; if that is rejected too, stop %s, and run %s", halted,
+			advice.Command("recover", "DIR").Quoted())
+	}
+	return exit.Errorf(exit.Stale, "plan %s does not fit the files of %s after the halt: %s; nothing was changed; %s",
+		approved.ID, halted, humanize.FirstFew(differences, maxListed), next)
 }
 
 // tell sends a request to nodes that do without it if it does not arrive.

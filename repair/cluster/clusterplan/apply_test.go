@@ -155,6 +155,15 @@ isr=1 | silent | serving log=11 stalled=1 | stopped repair=nothing => halt [3]; 
 replicas=1 accept=unknown | serving unrepairable busy log=1111 repair=1-2 | serving | serving => halt [1]; decider: stage [1]; decider: start [1]; end [1 2 3]
 replicas=1 accept=unknown | serving unrepairable busy log=1111 repair=raft | serving | serving => halt [1]; resume [1]; rejected
 
+# The halted nodes may lose less than the operator has approved, but no other offsets and no unknown number.
+replicas=1 accept=2 | stopped log=1111 repair=1-2 halted-repair=2-2 | serving | serving => halt [1]; decider: stage [1]; decider: start [1]; end [1 2 3]
+replicas=1 accept=2 | stopped log=1111 repair=1-2 halted-repair=nothing | serving | serving => halt [1]; decider: stage [1]; decider: start [1]
+replicas=1 accept=2 | stopped log=1111 repair=1-2 halted-repair=0-0 | serving | serving => halt [1]; resume [1]; stale
+replicas=1 accept=2 | stopped log=1111 repair=1-2 halted-repair=2- | serving | serving => halt [1]; resume [1]; stale
+replicas=1 accept=unknown | stopped log=1111 repair=4- halted-repair=1-2 | serving | serving => halt [1]; resume [1]; stale
+replicas=1 accept=unknown | stopped log=1111 repair=4- halted-repair=raft | serving | serving => halt [1]; resume [1]; stale
+replicas=1 accept=unknown | stopped log=1111 repair=4- halted-repair=unidentified | serving | serving => halt [1]; resume [1]; stale
+
 # An attempt that was never committed is cancelled, first at its decider.
 offline | staged=undecided decides | staged=undecided | => halt [1 2]; decider: cancel [1]; cancel [2]; resume [1 2]
 offline lost=1 | silent | staged=undecided | => halt [2]; cancel unconfirmed [2]; resume [2]

@@ -12,7 +12,7 @@
 // An application has these phases:
 //
 //  1. The nodes that take part close their brokers. They start again by themselves if the coordinator falls silent.
-//  2. The coordinator plans again, and ends unless the digest is the one that the operator has approved.
+//  2. The coordinator plans again, and ends unless that plan has the approved steps and loses no more.
 //  3. Each node stores its repair plans in repairs/, the decider first. From then on it does not start until it knows
 //     the decision, however long that takes.
 //  4. The decider stores the decision, which is the commit. The others copy it from the coordinator or from any node.

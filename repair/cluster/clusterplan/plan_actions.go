@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -95,30 +96,35 @@ func (p *planner) digest() string {
 			fmt.Fprintln(h, *from)
 		}
 	}
+	p.writeDecisions(h)
+	return hex.EncodeToString(h.Sum(nil)[:4])
+}
+
+// writeDecisions writes the part of the digest that says what the plan does to the nodes and to the archive.
+func (p *planner) writeDecisions(w io.Writer) {
 	// While none of these nodes serves, only a copy of the cluster can add a manifest.
 	if len(p.survey.inState(stats.StateServing)) == 0 && p.archiveManifest > 0 {
-		fmt.Fprintln(h, p.archiveManifest)
+		fmt.Fprintln(w, p.archiveManifest)
 	}
 	if p.choice.WithoutArchive {
-		fmt.Fprintln(h, "without the archive")
+		fmt.Fprintln(w, "without the archive")
 	}
 	for _, n := range p.nodes {
 		if n.isEstimated {
-			fmt.Fprintln(h, n, "estimated")
+			fmt.Fprintln(w, n, "estimated")
 			continue
 		}
 		// The files of an open broker may need one repair more than those that it leaves when it closes.
 		for i, st := range n.steps {
 			if i == 0 || st.Kind != n.steps[i-1].Kind {
-				fmt.Fprintln(h, n, st.Kind)
+				fmt.Fprintln(w, n, st.Kind)
 			}
 		}
 	}
 	if p.recovery != nil {
-		fmt.Fprintln(h, p.recovery.Epoch)
+		fmt.Fprintln(w, p.recovery.Epoch)
 	}
 	for _, c := range p.shortfalls {
-		fmt.Fprintln(h, c.Key, c.Kept)
+		fmt.Fprintln(w, c.Key, c.Kept)
 	}
-	return hex.EncodeToString(h.Sum(nil)[:4])
 }
