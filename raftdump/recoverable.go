@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 
 	"chronik.dev/chronik/broker/cluster/raftlog"
@@ -12,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 // RecoverableState is everything that can still be read from damaged Raft state. It is the input of a repair.
@@ -106,6 +108,18 @@ func ReadRemains(o raftlog.Options) (*Replayed, error) {
 		err = fmt.Errorf("%w in %s that names the cluster and its members", raftlog.ErrMissing, o.Dir)
 	}
 	return r, err
+}
+
+// HasState reports whether a data directory has Raft state that names its cluster. State that fails with I/O errors
+// or is of a newer release counts, because it may be intact.
+func HasState(fsys vfs.FS, dataDir string) bool {
+	_, err := ReadRemains(raftlog.Options{FS: fsys, Dir: filepath.Join(dataDir, datadir.RaftDir)})
+	return !IsMissing(err)
+}
+
+// IsMissing reports whether an error of ReadRemains means that raft/ is missing, empty or unusable.
+func IsMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrMissing)
 }
 
 // judge sets StartupReport, StartupErr and UnknownPartitions.

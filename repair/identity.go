@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 
-	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/datadir"
@@ -36,7 +34,7 @@ func RebuildIdentity(d *Draft) error {
 		return err
 	case len(owners) != 1 || owners[0].id == d.DirID || !owners[0].hasRaft:
 		return nil // wal/ alone may be the part that belongs to another directory
-	case !owners[0].hasWAL && !HasRaftState(d.FS, d.Dir):
+	case !owners[0].hasWAL && !raftdump.HasState(d.FS, d.Dir):
 		return nil // an unusable raft/ alone proves nothing against the identity
 	default:
 		d.AddSummary("the identity belongs to directory %s, but all other files belong to a different directory",
@@ -52,7 +50,7 @@ func RebuildIdentity(d *Draft) error {
 		options.DirID = owners[0].id
 	}
 	v, err := raftdump.ReadRemains(options)
-	if isRaftStateMissing(err) {
+	if raftdump.IsMissing(err) {
 		return d.createIdentity(v)
 	}
 	if err != nil {
@@ -84,18 +82,6 @@ func RebuildIdentity(d *Draft) error {
 			"(from the metadata)", ident.Hex(id.DirectoryID),
 		strings.Join(owners[0].files, ", "), id.ClusterID, id.NodeID, id.MemberID)
 	return datadir.RestoreIdentity(d.FS, d.Dir, id, uint64(d.Now.UnixMilli()))
-}
-
-// HasRaftState reports whether a data directory has Raft state that names its cluster. State that fails with I/O errors
-// or is of a newer release counts, because it may be intact.
-func HasRaftState(fsys vfs.FS, dataDir string) bool {
-	_, err := raftdump.ReadRemains(raftlog.Options{FS: fsys, Dir: filepath.Join(dataDir, datadir.RaftDir)})
-	return !isRaftStateMissing(err)
-}
-
-// isRaftStateMissing reports whether an error of raftdump.ReadRemains means that raft/ is missing, empty or unusable.
-func isRaftStateMissing(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrMissing)
 }
 
 // createIdentity gives a new identity to a directory in which no file has the cluster ID. It keeps the directory ID of

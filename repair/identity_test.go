@@ -8,6 +8,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/internal/vfs/vfstest"
+	"chronik.dev/chronik/raftdump"
 )
 
 // listFiles returns the files of the data directory whose relative names begin with one of the prefixes.
@@ -44,8 +45,8 @@ func TestIdentityWithUnusableFiles(t *testing.T) {
 				for _, name := range slices.Concat(listFiles(m, "identity."), listFiles(m, c.prefixes...)) {
 					must(t, damage(m, name))
 				}
-				if got := HasRaftState(m, root); got != c.keepsCluster {
-					t.Errorf("after the damage, HasRaftState returns %t, want %t", got, c.keepsCluster)
+				if got := raftdump.HasState(m, root); got != c.keepsCluster {
+					t.Errorf("after the damage, raftdump.HasState returns %t, want %t", got, c.keepsCluster)
 				}
 				p, n := repairAndStart(t, m, PlanRepair)
 				defer n.Stop()

@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/raftdump"
 	"chronik.dev/chronik/walinspect/diagcode"
 )
 
@@ -129,13 +130,9 @@ func (t target) needsStoppedNode(p *Problem) bool {
 		p.Code == diagcode.RepairInterrupted
 }
 
-// lacksClusterID reports whether the problem is a directory that has lost both its identity and raft/.
+// lacksClusterID reports whether the problem is a directory that has lost both its identity and its Raft state.
 func (t target) lacksClusterID(p *Problem) bool {
-	if p.Code != diagcode.IdentityLost || t.Root == "" {
-		return false
-	}
-	_, err := t.Disk.Stat(filepath.Join(t.Root, datadir.RaftDir))
-	return err != nil
+	return p.Code == diagcode.IdentityLost && t.Root != "" && !raftdump.HasState(t.Disk, t.Root)
 }
 
 // isRefilled reports whether an applied plan has left the problem to the node, which copies the records when it runs.

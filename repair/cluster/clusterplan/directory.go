@@ -18,6 +18,7 @@ import (
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/waitlock"
+	"chronik.dev/chronik/raftdump"
 	"chronik.dev/chronik/repair"
 	"chronik.dev/chronik/repair/cluster/clusterdoctor"
 	"chronik.dev/chronik/repair/cluster/quorum"
@@ -109,7 +110,7 @@ func (d *directory) examine(base vfs.FS, r *request) (*examination, error) {
 				e.DirectoryID = id
 			}
 		}
-		e.HasRaft = repair.HasRaftState(drafted.after, d.path)
+		e.HasRaft = raftdump.HasState(drafted.after, d.path)
 	}
 	return e, nil
 }

@@ -179,7 +179,7 @@ type examination struct {
 	Unverified int64 `json:"unverified,omitempty"`
 	// These are set if the directory lacks an identity.
 	DirectoryID [16]byte `json:"directory_id"`       // that of its WAL, or zero
-	HasRaft     bool     `json:"has_raft,omitempty"` // see repair.HasRaftState
+	HasRaft     bool     `json:"has_raft,omitempty"` // see raftdump.HasState
 }
 
 // change is what a step loses on one node.
