@@ -5,9 +5,10 @@ import (
 
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
-	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/exit"
 )
 
 // maxRecords limits the decompressed size of one batch, in bytes.
@@ -46,16 +47,16 @@ func (d *dumper) run() error {
 	t := d.t
 	switch t.Kind {
 	case DataDir:
-		if err := d.dumpWAL(filepath.Join(t.Root, datadir.WALDir), wal.KindWAL, ""); err != nil {
+		if err := d.dumpWAL(t.walSource()); err != nil {
 			return err
 		}
 		return d.dumpTopics(filepath.Join(t.Root, datadir.TopicsDir))
 	case WALDir:
-		return d.dumpWAL(t.Path, wal.KindWAL, "")
+		return d.dumpWAL(logSource{dir: t.Path, kind: wal.KindWAL})
 	case RaftDir:
-		return d.dumpWAL(t.Path, wal.KindRaft, "")
+		return d.dumpWAL(logSource{dir: t.Path, kind: wal.KindRaft})
 	case WALFile:
-		return d.dumpWAL(filepath.Dir(t.Path), t.logKind(), filepath.Clean(t.Path))
+		return d.dumpWAL(t.log)
 	case TopicsDir:
 		return d.dumpTopics(t.Path)
 	case KafkaDir:
@@ -67,41 +68,21 @@ func (d *dumper) run() error {
 	}
 }
 
-// logKind returns whether a single .wal file belongs to the WAL or to the Raft log.
-func (t *Target) logKind() wal.Kind {
-	dir := filepath.Dir(filepath.Clean(t.Path))
-	if filepath.Base(dir) == datadir.RaftDir || t.exists(dir, datadir.HardStateBase+".0") {
-		return wal.KindRaft
-	}
-	return wal.KindWAL
-}
-
-// inspectLog reads the WAL or Raft log in dir and calls visit for each write group.
-func (t *Target) inspectLog(
-	dir string, kind wal.Kind, deep bool, visit func(*inspector.Group) error,
-) (*inspector.Inventory, error) {
-	return inspector.Inspect(inspector.Options{FS: t.fs, Dir: dir, DirID: t.DirID, Kind: kind, Deep: deep}, visit)
-}
-
-// dumpWAL dumps the WAL or Raft log in dir. If only is not empty, it dumps that file alone.
-func (d *dumper) dumpWAL(dir string, kind wal.Kind, only string) error {
-	_, err := d.t.inspectLog(dir, kind, false, func(g *inspector.Group) error {
-		// Collect topic names from all files, because a frame in the selected file may refer to a topic that was opened
-		// in an earlier one.
-		for i := range g.Frames {
-			if g.Frames[i].Type == wal.Opened {
-				d.t.names[g.Frames[i].ID] = string(g.Frames[i].Payload)
-			}
-			if g.Frames[i].Type != wal.RaftEntry {
-				d.t.frames[ident.TopicPartition{TopicID: g.Frames[i].ID, Partition: g.Frames[i].Partition}] = struct{}{}
-			}
-		}
-		if only != "" && filepath.Clean(g.File) != only {
-			return nil
-		}
+// dumpWAL dumps a WAL or a Raft log. It fails if it was given one segment and could not read all of it.
+func (d *dumper) dumpWAL(l logSource) error {
+	inv, err := d.t.inspectLog(l, false, func(g *inspector.Group) error {
+		d.t.notePartitions(g)
 		return d.dumpGroup(g)
 	})
-	return err
+	if err != nil || l.file == "" {
+		return err
+	}
+	for i := range inv.Findings {
+		if f := &inv.Findings[i]; f.Verdict == finding.UnknownVersion {
+			return exit.Errorf(exit.Version, "byte %d: %s", f.Offset, f.Evidence)
+		}
+	}
+	return inv.Unreadable()
 }
 
 // dumpGroup dumps the intact and the damaged frames of a write group in LSN order.

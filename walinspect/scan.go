@@ -102,9 +102,9 @@ type scanner struct {
 // find their LSN ranges. Of partition segments it reads only batch headers.
 func (t *Target) Scan(emit func(*Entry) error) (*ScanSummary, error) {
 	s := &scanner{t: t, emit: emit, sum: ScanSummary{Target: t.Path, Kind: t.Kind}, logs: map[string]Entry{}}
-	for _, l := range s.logDirs() {
+	for _, l := range s.logSources() {
 		// The files of a log that cannot be read are described by name only.
-		if inv, err := t.inspectLog(l.dir, l.kind, false, nil); err == nil {
+		if inv, err := t.inspectLog(l, false, nil); err == nil {
 			s.describeSegments(inv)
 		}
 	}
@@ -117,32 +117,23 @@ func (t *Target) Scan(emit func(*Entry) error) (*ScanSummary, error) {
 		return &s.sum, err
 	}
 	if !info.IsDir() {
-		return &s.sum, s.emitFile(filepath.Clean(t.Path), info.Size())
+		return &s.sum, s.emitFile(cmp.Or(t.log.file, filepath.Clean(t.Path)), info.Size())
 	}
 	return &s.sum, s.walk(filepath.Clean(t.Path), false)
 }
 
-type logDir struct {
-	dir  string
-	kind wal.Kind
-}
-
-// logDirs returns the directories of the WAL and the Raft log that belong to the target.
-func (s *scanner) logDirs() []logDir {
+// logSources returns the parts of the WAL and the Raft log that belong to the target.
+func (s *scanner) logSources() []logSource {
 	t := s.t
 	switch t.Kind {
 	case DataDir:
-		return []logDir{
-			{filepath.Join(t.Root, datadir.WALDir), wal.KindWAL}, {
-				filepath.Join(t.Root, datadir.RaftDir), wal.KindRaft,
-			},
-		}
+		return []logSource{t.walSource(), {dir: filepath.Join(t.Root, datadir.RaftDir), kind: wal.KindRaft}}
 	case WALDir:
-		return []logDir{{filepath.Clean(t.Path), wal.KindWAL}}
+		return []logSource{{dir: filepath.Clean(t.Path), kind: wal.KindWAL}}
 	case RaftDir:
-		return []logDir{{filepath.Clean(t.Path), wal.KindRaft}}
+		return []logSource{{dir: filepath.Clean(t.Path), kind: wal.KindRaft}}
 	case WALFile:
-		return []logDir{{filepath.Dir(filepath.Clean(t.Path)), t.logKind()}}
+		return []logSource{t.log}
 	}
 	return nil
 }

@@ -19,7 +19,6 @@ import (
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/ident"
 	kafkadir "chronik.dev/chronik/walinspect/kafka/logdir"
 )
 
@@ -135,13 +134,13 @@ func (s *statsCollector) run() error {
 	case DataDir:
 		return s.countDataDir()
 	case WALDir:
-		return s.countWAL(path, "")
+		return s.countWAL(logSource{dir: path, kind: wal.KindWAL})
 	case WALFile:
-		if t.logKind() == wal.KindRaft {
+		if t.log.kind == wal.KindRaft {
 			return fmt.Errorf("%s: %w: it belongs to the Raft log; use %s", t.Path, ErrNoTopics,
-				t.raftDumpCommand(filepath.Dir(path)))
+				t.reading(advice.Command("wal dump"), path))
 		}
-		return s.countWAL(filepath.Dir(path), path)
+		return s.countWAL(t.log)
 	case TopicsDir, KafkaDir:
 		return s.countTopics(path)
 	case PartitionDir:
@@ -380,25 +379,21 @@ func (s *statsCollector) countSegment(p *partitionCheck, base, size, from int64)
 	return nil
 }
 
-// countWAL counts the batches in the frames of a WAL, including those that were later truncated or deleted. If only is
-// not empty, it counts that file alone.
-func (s *statsCollector) countWAL(dir, only string) error {
+// countWAL counts the batches in the frames of a WAL, including those that were later truncated or deleted.
+func (s *statsCollector) countWAL(l logSource) error {
 	durableLSN := wal.LSN(0)
 	if s.t.Live {
-		inv, err := s.t.inspectLog(dir, wal.KindWAL, false, nil)
+		inv, err := s.t.inspectLog(l, false, nil)
 		if err != nil {
 			return err
 		}
 		durableLSN = inv.DurableLSN
 	}
-	inv, err := s.t.inspectLog(dir, wal.KindWAL, false, func(g *inspector.Group) error {
+	inv, err := s.t.inspectLog(l, false, func(g *inspector.Group) error {
+		s.t.notePartitions(g)
 		for i := range g.Frames {
 			f := &g.Frames[i]
-			if f.Type == wal.Opened {
-				s.t.names[f.ID] = string(f.Payload)
-			}
-			s.t.frames[ident.TopicPartition{TopicID: f.ID, Partition: f.Partition}] = struct{}{}
-			if !f.Type.IsBatch() || (only != "" && filepath.Clean(g.File) != only) || (s.t.Live && f.LSN > durableLSN) {
+			if !f.Type.IsBatch() || (s.t.Live && f.LSN > durableLSN) {
 				continue
 			}
 			raw := s.t.batchOf(f)
@@ -420,5 +415,5 @@ func (s *statsCollector) countWAL(dir, only string) error {
 	if err != nil {
 		return err
 	}
-	return s.v.reportUnlessNodeStarted(s.t.walFindings(inv, only))
+	return s.v.reportUnlessNodeStarted(s.t.walFindings(inv))
 }

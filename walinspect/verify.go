@@ -149,11 +149,11 @@ func (v *verifier) run() error {
 		v.noteWaitingReplicas()
 		return v.verifyAgainstArchive()
 	case WALDir:
-		return v.verifyWAL(t.Path, wal.KindWAL, "")
+		return v.verifyWAL(logSource{dir: t.Path, kind: wal.KindWAL})
 	case RaftDir:
 		return v.verifyRaft(t.Path)
 	case WALFile:
-		return v.verifyWAL(filepath.Dir(t.Path), t.logKind(), filepath.Clean(t.Path))
+		return v.verifyWAL(t.log)
 	case TopicsDir:
 		v.loadExpectedStates()
 		return v.verifyTopics(filepath.Join(t.Root, datadir.TopicsDir), t.loadCheckpoint())
@@ -162,6 +162,11 @@ func (v *verifier) run() error {
 	default: // PartitionDir, LogFile
 		return v.verifySinglePartition()
 	}
+}
+
+// addNote records what could not be checked.
+func (v *verifier) addNote(format string, args ...any) {
+	v.sum.Notes = append(v.sum.Notes, fmt.Sprintf(format, args...))
 }
 
 // report completes a finding and emits it. It does nothing once emit has failed.
@@ -215,7 +220,7 @@ func (v *verifier) verifyDataDir() error {
 	}
 	checkpoint := v.t.loadCheckpoint()
 	if v.level == Fast {
-		if err := v.verifyWAL(filepath.Join(v.t.Root, datadir.WALDir), wal.KindWAL, ""); err != nil {
+		if err := v.verifyWAL(v.t.walSource()); err != nil {
 			return err
 		}
 	} else if err := v.verifyRecovery(); err != nil {

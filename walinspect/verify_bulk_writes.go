@@ -51,7 +51,7 @@ func (t *Target) readExpectedFiles() map[ident.TopicPartition]*expectedFiles {
 			checkpointLSN: st.LSN, start: st.LogStart, end: st.End, offline: st.ParkedLSN != 0, segments: st.Segments,
 		}
 	}
-	_, err := t.inspectLog(filepath.Join(t.Root, datadir.WALDir), wal.KindWAL, false, func(g *inspector.Group) error {
+	_, err := t.inspectLog(t.walSource(), false, func(g *inspector.Group) error {
 		frames := slices.Clone(g.Frames)
 		for _, id := range g.Damaged {
 			frames = append(frames, wal.Frame{

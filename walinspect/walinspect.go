@@ -33,6 +33,8 @@ import (
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -50,7 +52,7 @@ const (
 	RaftDir      Kind = "Raft directory"             // its raft/
 	TopicsDir    Kind = "topics directory"           // its topics/
 	PartitionDir Kind = "partition directory"        // in topics/ or in a Kafka log directory
-	WALFile      Kind = "journal segment"            // one .wal file in wal/ or raft/
+	WALFile      Kind = "journal segment"            // one segment of the WAL or the Raft log
 	LogFile      Kind = "partition segment"          // one .log file
 	KafkaDir     Kind = "Apache Kafka log directory" // one of a broker's log.dirs
 )
@@ -120,6 +122,7 @@ type Target struct {
 	fs      *readOnlyFS
 	config  *config.Config // nil if unknown
 	segment string         // for a LogFile, its path with the regular segment name
+	log     logSource      // for a WALFile
 
 	format   Format // as the caller has specified it
 	onHostFS bool   // the files are on the real file system
@@ -279,12 +282,17 @@ func (t *Target) detectFile(format Format) error {
 		t.Kind, t.Kafka, t.segment = LogFile, true, t.fs.alias(dir, name, 0)
 		return nil
 	}
-	if strings.HasSuffix(name, walSuffix) && t.isWALDir(dir) {
-		t.Kind = WALFile
-		if volume.IsDataDir(t.fs, filepath.Dir(dir)) {
-			t.Root = filepath.Dir(dir)
-		}
+	if t.locateLogSegment() {
 		return nil
+	}
+	kind, err := inspector.IdentifyFile(t.Disk, t.Path)
+	if err == nil {
+		t.Kind = WALFile
+		t.log = logSource{kind: kind, file: filepath.Clean(t.Path)}
+		return nil
+	}
+	if !errors.Is(err, inspector.ErrNotSegment) {
+		return err
 	}
 	// No checkpoint describes a segment that was saved under another name, so it is read like one of Apache Kafka.
 	if base, ok := t.firstOffset(t.Path); ok {
@@ -294,6 +302,34 @@ func (t *Target) detectFile(format Format) error {
 	return fmt.Errorf("%s: %w; specify a directory, a WAL segment (%s) or a partition segment; if this is a segment "+
 		"whose first batch is damaged, name it by its first offset, as in %s", t.Path, ErrUnknownPath, walSuffix,
 		segment.Log.Name(0))
+}
+
+// locateLogSegment reports whether the file has the name and the place of a segment in wal/ or raft/ of a data
+// directory, and if so makes it the target.
+func (t *Target) locateLogSegment() bool {
+	path := t.resolvePath()
+	dir := filepath.Dir(path)
+	kinds := map[string]wal.Kind{datadir.WALDir: wal.KindWAL, datadir.RaftDir: wal.KindRaft}
+	kind, isLogDir := kinds[filepath.Base(dir)]
+	class := wal.Classify(filepath.Base(path))
+	if !isLogDir || (class != wal.SegmentFile && class != wal.SpareFile) || !volume.IsDataDir(t.fs, filepath.Dir(dir)) {
+		return false
+	}
+	t.Kind = WALFile
+	t.Root = filepath.Dir(dir)
+	t.log = logSource{dir: dir, kind: kind, file: path}
+	return true
+}
+
+// resolvePath returns the path of the file in a form that names its directory.
+func (t *Target) resolvePath() string {
+	path := filepath.Clean(t.Path)
+	if dir := filepath.Base(filepath.Dir(path)); t.onHostFS && (dir == "." || dir == "..") {
+		if abs, err := filepath.Abs(path); err == nil {
+			return abs
+		}
+	}
+	return path
 }
 
 // firstOffset returns an offset that is at most the first one in a file. ok reports whether the file begins like a

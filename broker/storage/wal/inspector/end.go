@@ -95,6 +95,10 @@ func (in *inspector) durableLSN() wal.LSN {
 			durable = min(durable, max(in.last, c.First-1))
 		}
 	}
+	// The footer of a truncated segment also counts the frames that the startup has moved to the next segment.
+	if in.isAlone && in.info != nil && in.info.Truncation != nil {
+		durable = min(durable, in.last)
+	}
 	in.inv.DurableLSN = durable
 	return durable
 }

@@ -21,10 +21,7 @@ import (
 // data group that has an intact or damaged frame. It continues past damage and reports all of it as findings. It holds
 // only a few groups in memory. It returns an error only if the directory cannot be listed or if visit fails.
 func Inspect(o Options, visit func(*Group) error) (*Inventory, error) {
-	in := &inspector{
-		o: o, inv: &Inventory{Kind: o.Kind, dir: o.Dir, DurableLSN: o.MinSynced}, visit: visit,
-		contents: wal.NewTracker(),
-	}
+	in := newInspector(o, visit)
 	segments, err := in.listSegments()
 	if err != nil {
 		return nil, fmt.Errorf("inspect WAL %s: %w", o.Dir, err)
@@ -36,6 +33,19 @@ func Inspect(o Options, visit func(*Group) error) (*Inventory, error) {
 		}
 		o.ReportTotal(size)
 	}
+	return in.readSegments(segments)
+}
+
+func newInspector(o Options, visit func(*Group) error) *inspector {
+	return &inspector{
+		o: o, inv: &Inventory{Kind: o.Kind, dir: o.Dir, DurableLSN: o.MinSynced}, visit: visit,
+		contents: wal.NewTracker(),
+	}
+}
+
+// readSegments reads the live segments and completes the inventory.
+func (in *inspector) readSegments(segments []*candidate) (*Inventory, error) {
+	var err error
 	// Items hold pointers into this slice, so it must never be reallocated.
 	in.inv.Segments = make([]SegmentInfo, 0, len(segments))
 	for i := range segments {
@@ -49,12 +59,15 @@ func Inspect(o Options, visit func(*Group) error) (*Inventory, error) {
 	if err = cmp.Or(in.awaitVisit(), err); err != nil {
 		return nil, err
 	}
-	inv := in.inv
+	in.inv.updateClean()
+	return in.inv, nil
+}
+
+func (inv *Inventory) updateClean() {
 	inv.Clean = true
 	for i := range inv.Findings {
 		inv.Clean = inv.Clean && inv.Findings[i].Verdict == finding.Notice
 	}
-	return inv, nil
 }
 
 // ListSpares returns Inventory.Spares without reading the live segments.
@@ -76,6 +89,8 @@ type inspector struct {
 	o     Options
 	inv   *Inventory
 	visit func(*Group) error
+
+	isAlone bool // one segment is read without the rest of its log
 
 	sc       *scanner
 	info     *SegmentInfo // the current segment

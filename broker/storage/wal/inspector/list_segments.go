@@ -162,9 +162,11 @@ func headerFits(h *wal.Head, size int64) bool {
 		int64(h.Blocks)*wal.BlockSize <= size
 }
 
+// maxHeaderBlocks is enough for the ranges of 400,000 partitions.
+const maxHeaderBlocks = 4096
+
 // findHeader looks for the trailer of a header whose first sector is damaged.
 func findHeader(r *blockReader) (wal.Head, error) {
-	const maxHeaderBlocks = 4096 // enough for the ranges of 400,000 partitions
 	for b := range min(r.blockCount(), maxHeaderBlocks) {
 		raw := r.view(b, 1)
 		if len(raw) < wal.BlockSize {
