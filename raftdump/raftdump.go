@@ -55,6 +55,8 @@ type Dir struct {
 	// Root is the enclosing data directory. If it is empty, the checks against the identity and the WAL are skipped.
 	Root string
 	Live bool // the node may be running, so findings are confirmed by rereading
+	// OnlyFile, if not empty, is the real path of the only file that FS shows in the directory.
+	OnlyFile string
 
 	// Settings are the node's properties files. If they are nil, Membership looks for them in SettingsFS, or in FS.
 	Settings   *config.NodeFiles
@@ -138,6 +140,9 @@ func (d *Dir) logOptions() raftlog.Options {
 
 // rel returns a path as the output shows it: relative to the data directory, if there is one.
 func (d *Dir) rel(path string) string {
+	if d.OnlyFile != "" {
+		return d.OnlyFile
+	}
 	if d.Root == "" {
 		return path
 	}

@@ -1,6 +1,7 @@
 package raftdump
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func (d *Dir) Snapshots() ([]Snapshot, error) {
 	for i := range s.Contents.Snapshots {
 		f := &s.Contents.Snapshots[i]
 		snap, _ := d.describeSnapshot(f)
-		snap.UsedAtStartup = f == s.Newest
+		snap.UsedAtStartup = f == s.Newest && d.OnlyFile == ""
 		out = append(out, *snap)
 	}
 	return out, d.checkNotStarted()
@@ -59,11 +60,11 @@ func (d *Dir) Snapshot(index uint64) (*Snapshot, error) {
 	}
 	for i := range s.Contents.Snapshots {
 		f := &s.Contents.Snapshots[i]
-		if (index != 0 && f.Index != index) || (index == 0 && f != s.Newest) {
+		if (index != 0 && f.Index != index) || (index == 0 && f != s.Newest && d.OnlyFile == "") {
 			continue
 		}
 		snap, data := d.describeSnapshot(f)
-		snap.UsedAtStartup = f == s.Newest
+		snap.UsedAtStartup = f == s.Newest && d.OnlyFile == ""
 		if snap.Problem != "" {
 			return nil, &DamagedError{File: snap.File, Problem: snap.Problem}
 		}
@@ -75,7 +76,7 @@ func (d *Dir) Snapshot(index uint64) (*Snapshot, error) {
 	if index == 0 {
 		return nil, fmt.Errorf("%s: %w: none is intact", d.snapshotsDir(), ErrNoSnapshot)
 	}
-	return nil, fmt.Errorf("%s: %w at index %d", d.snapshotsDir(), ErrNoSnapshot, index)
+	return nil, fmt.Errorf("%s: %w at index %d", cmp.Or(d.OnlyFile, d.snapshotsDir()), ErrNoSnapshot, index)
 }
 
 // DamagedError means that a snapshot cannot be shown because it is damaged.

@@ -60,7 +60,7 @@ func (t *Target) listReplicas() ([]*replica, error) {
 		r, err := t.replicaFromFiles(path)
 		return []*replica{r}, err
 	case LogFile:
-		r, err := t.replicaFromFiles(filepath.Dir(path))
+		r, err := t.replicaFromFiles(filepath.Dir(t.segment))
 		if err == nil {
 			_, base, _ := segment.ParseName(filepath.Base(t.segment))
 			r.bases, r.activeBase = []int64{base}, base

@@ -1,6 +1,7 @@
 package walinspect
 
 import (
+	"fmt"
 	"path/filepath"
 
 	"chronik.dev/chronik/broker/storage/batch"
@@ -63,8 +64,10 @@ func (d *dumper) run() error {
 		return d.dumpTopics(t.Path)
 	case PartitionDir:
 		return d.dumpPartition(filepath.Clean(t.Path))
-	default: // LogFile
+	case LogFile:
 		return d.dumpLogFile(t.segment)
+	default:
+		return fmt.Errorf("the file (%s) has no frames or batches; use %s", t.Kind, t.ReadCommand().Quoted())
 	}
 }
 

@@ -35,7 +35,7 @@ func (v *verifier) verifyKraftSnapshots(p *partitionCheck, entries []fs.FileInfo
 // of it, so any defect is corruption and not an interrupted write.
 func (v *verifier) verifyKraftSnapshot(p *partitionCheck, name string) {
 	view := &readOnlyFS{FS: v.t.fs.FS}
-	view.alias(p.dir, name, 0)
+	view.alias(filepath.Join(p.dir, name), segment.Log.Name(0))
 	_, err := segment.Verify(view, p.dir, 0, segment.VerifyOptions{
 		Size: -1, Kafka: true, Deep: v.level == Deep, DecompressLimit: maxRecords,
 	}, func(f finding.Finding) {

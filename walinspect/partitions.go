@@ -90,7 +90,7 @@ func (t *Target) listPartitions() map[string]map[int32]bool {
 	case PartitionDir:
 		add(filepath.Base(path))
 	case LogFile:
-		add(filepath.Base(filepath.Dir(path)))
+		add(filepath.Base(filepath.Dir(t.segment)))
 	case DataDir, TopicsDir, KafkaDir:
 		if t.Kind == DataDir {
 			path = filepath.Join(path, datadir.TopicsDir)
@@ -166,10 +166,6 @@ func (t *Target) sortedPartitions(dir string) ([]string, error) {
 
 // listSegments returns the base offsets of the .log files in a partition directory, in ascending order.
 func (t *Target) listSegments(dir string) ([]int64, error) {
-	if t.fs.from != "" {
-		_, base, _ := segment.ParseName(filepath.Base(t.fs.from)) // the target is a single file with another name
-		return []int64{base}, nil
-	}
 	var bases []int64
 	if t.fs.asKafka {
 		files, err := t.fs.selectKafkaFiles(dir)

@@ -40,11 +40,34 @@ func (r *readOnlyFS) count(n int) {
 	}
 }
 
-// alias makes a file of batches that is not named like a segment readable as the segment with a base offset, and
-// returns that segment's path.
-func (r *readOnlyFS) alias(dir, name string, base int64) string {
-	r.from, r.to = filepath.Join(dir, segment.Log.Name(base)), filepath.Join(dir, name)
+// alias makes a file appear under a regular name, which is relative to its directory, and hides all other files. It
+// returns the new path.
+func (r *readOnlyFS) alias(path, name string) string {
+	r.to = filepath.Clean(path)
+	r.from = filepath.Join(filepath.Dir(path), name)
 	return r.from
+}
+
+// renamedInfo describes a file under its alias.
+type renamedInfo struct {
+	fs.FileInfo
+	name string
+}
+
+func (i renamedInfo) Name() string { return i.name }
+
+func (r *readOnlyFS) ReadDir(dir string) ([]fs.FileInfo, error) {
+	if r.from == "" {
+		return r.FS.ReadDir(dir)
+	}
+	if filepath.Clean(dir) != filepath.Dir(r.from) {
+		return nil, nil
+	}
+	info, err := r.FS.Stat(r.to)
+	if err != nil {
+		return nil, err
+	}
+	return []fs.FileInfo{renamedInfo{info, filepath.Base(r.from)}}, nil
 }
 
 // selectKafkaFiles returns the files that Apache Kafka would use in a partition directory. The result for an
@@ -94,10 +117,14 @@ func (r *readOnlyFS) realName(name string) string {
 
 func (r *readOnlyFS) OpenFile(name string, flag int) (vfs.File, error) {
 	if r.from != "" && name != r.from {
-		// Any index in the directory belongs to a real segment and not to the aliased file.
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	return r.FS.OpenFile(r.realName(name), flag)
 }
 
-func (r *readOnlyFS) Stat(name string) (fs.FileInfo, error) { return r.FS.Stat(r.realName(name)) }
+func (r *readOnlyFS) Stat(name string) (fs.FileInfo, error) {
+	if r.from != "" && name != r.from && filepath.Clean(name) != r.to {
+		return nil, &fs.PathError{Op: "stat", Path: name, Err: fs.ErrNotExist}
+	}
+	return r.FS.Stat(r.realName(name))
+}

@@ -223,13 +223,22 @@ func (s *scanner) emitFile(path string, size int64) error {
 	s.sum.Size += size
 	e, ok := s.logs[path]
 	if !ok {
-		e = s.describeFile(path, size)
+		e = s.describeFile(s.regularPath(path), size)
 	}
 	if _, isCopy := statefile.Base(filepath.Base(path)); isCopy && size > wal.MaxSegmentSize {
 		e.markAbnormal(oversizedNote)
 	}
 	e.File, e.Size = s.t.rel(path), size
 	return s.emit(&e)
+}
+
+// regularPath returns the path under which a file that was identified by its content is read. A snapshot of Apache
+// Kafka keeps its name, which alone distinguishes it from a segment.
+func (s *scanner) regularPath(path string) string {
+	if kafkadir.IsSnapshot(filepath.Base(path)) {
+		return path
+	}
+	return cmp.Or(s.t.fs.from, path)
 }
 
 // describeFile identifies a file by its name and location.

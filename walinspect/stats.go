@@ -138,7 +138,7 @@ func (s *statsCollector) run() error {
 	case WALFile:
 		if t.log.kind == wal.KindRaft {
 			return fmt.Errorf("%s: %w: it belongs to the Raft log; use %s", t.Path, ErrNoTopics,
-				t.reading(advice.Command("wal dump"), path))
+				t.ReadCommand())
 		}
 		return s.countWAL(t.log)
 	case TopicsDir, KafkaDir:
@@ -146,15 +146,11 @@ func (s *statsCollector) run() error {
 	case PartitionDir:
 		return s.countPartition(path, s.kafkaCheckpoints())
 	case LogFile:
-		p := s.openPartition(filepath.Dir(path), s.kafkaCheckpoints())
+		p := s.openPartition(filepath.Dir(t.segment), s.kafkaCheckpoints())
 		_, base, _ := segment.ParseName(filepath.Base(t.segment))
 		return s.countSegment(p, base, -1, 0)
 	}
-	return fmt.Errorf("%s: %w: it is a %s; use %s", t.Path, ErrNoTopics, t.Kind, t.raftDumpCommand(path))
-}
-
-func (t *Target) raftDumpCommand(dir string) advice.Step {
-	return advice.Command("raft dump").OptionalFlag("--live", t.Live).Arg(dir)
+	return fmt.Errorf("%s: %w (%s); use %s", t.Path, ErrNoTopics, t.Kind, t.ReadCommand())
 }
 
 // countBatch adds the records of a batch whose offset is at least from to the batch's row.

@@ -159,8 +159,10 @@ func (v *verifier) run() error {
 		return v.verifyTopics(filepath.Join(t.Root, datadir.TopicsDir), t.loadCheckpoint())
 	case KafkaDir:
 		return v.verifyKafkaDir()
-	default: // PartitionDir, LogFile
+	case PartitionDir, LogFile:
 		return v.verifySinglePartition()
+	default:
+		return v.verifyStateFile()
 	}
 }
 

@@ -83,6 +83,19 @@ func (t *Target) DoctorCommand() advice.Step {
 // ScanCommand returns the command that lists the files of the target.
 func (t *Target) ScanCommand() advice.Step { return t.reading(advice.Command("wal scan"), t.Path) }
 
+// ReadCommand returns the command that shows the most about the target.
+func (t *Target) ReadCommand() advice.Step {
+	switch {
+	case t.Kind == RaftDir:
+		return advice.Command("raft dump").OptionalFlag("--live", t.Live).Arg(t.Path)
+	case t.Kind == RaftSnapshotFile:
+		return advice.Command("raft snapshot dump").OptionalFlag("--live", t.Live).Arg(t.Path)
+	case t.state != nil:
+		return t.verifyCommand()
+	}
+	return t.reading(advice.Command("wal dump"), t.Path)
+}
+
 // dumpFileCommand returns the command that prints the damaged items at a path.
 func (t *Target) dumpFileCommand(path string) advice.Step {
 	return t.reading(advice.Command("wal dump").Switch("--damaged"), path)

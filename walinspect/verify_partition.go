@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/recovery"
 	"chronik.dev/chronik/broker/storage/segment"
+	"chronik.dev/chronik/internal/advice"
 	kafkadir "chronik.dev/chronik/walinspect/kafka/logdir"
 )
 
@@ -402,10 +403,11 @@ func (v *verifier) verifySinglePartition() error {
 	path := filepath.Clean(t.Path)
 	dir, only := path, int64(-1)
 	if t.Kind == LogFile {
-		dir = filepath.Dir(path)
+		dir = filepath.Dir(t.segment)
 		_, only, _ = segment.ParseName(filepath.Base(t.segment))
 	}
 	var state *logstate.State
+	hasCheckpoint := false
 	if c := t.loadCheckpoint(); c != nil {
 		v.loadExpectedStates()
 		for i := range c.Partitions {
@@ -413,15 +415,46 @@ func (v *verifier) verifySinglePartition() error {
 				state = v.expectedState(&c.Partitions[i])
 			}
 		}
-		if state == nil {
-			// The partition was deleted, or it was created after the checkpoint and the WAL has all of its records.
-			return nil
-		}
+		hasCheckpoint = true
 	}
 	p := t.newPartitionCheck(dir, state)
 	p.onlySegment = only
+	if t.Kind == LogFile {
+		if err := v.checkSegmentCoverage(p, hasCheckpoint); err != nil {
+			return err
+		}
+	}
+	if hasCheckpoint && state == nil {
+		// The partition was deleted, or it was created after the checkpoint and the WAL has all of its records.
+		return nil
+	}
 	if t.Kafka && t.Root != "" {
 		p.applyKafkaCheckpoints(v.readKafkaCheckpoints())
 	}
 	return v.verifyPartitionWithRetry(p)
+}
+
+// checkSegmentCoverage notes what the verdict about a single segment does not cover. It fails if nothing of the file
+// would be read.
+func (v *verifier) checkSegmentCoverage(p *partitionCheck, hasCheckpoint bool) error {
+	t := v.t
+	if t.Root == "" {
+		v.addNote("%s was read alone; only its directory shows whether its end was durable, whether records are "+
+			"missing, and whether its indexes are intact", t.Path)
+	}
+	if !hasCheckpoint {
+		return nil
+	}
+	size := t.totalSize(t.segment)
+	durable := max(p.durableSize(p.onlySegment), 0)
+	next := t.reading(advice.Command("wal verify"), t.Root).Quoted()
+	// A damaged bulk write in the file has already been reported, and its verdict stands.
+	if size > 0 && durable == 0 && v.sum.Verdict == finding.Notice {
+		return fmt.Errorf("the checkpoint does not cover the file, so it cannot be judged without the WAL; run %s", next)
+	}
+	if size > durable {
+		v.addNote("the checkpoint covers only the first %d bytes of %s; %s also checks the later records", durable,
+			t.Path, next)
+	}
+	return nil
 }

@@ -21,7 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,12 +28,9 @@ import (
 
 	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/config"
-	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/segment"
 	"chronik.dev/chronik/broker/storage/statefile"
-	"chronik.dev/chronik/broker/storage/wal"
-	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
@@ -55,6 +51,14 @@ const (
 	WALFile      Kind = "journal segment"            // one segment of the WAL or the Raft log
 	LogFile      Kind = "partition segment"          // one .log file
 	KafkaDir     Kind = "Apache Kafka log directory" // one of a broker's log.dirs
+
+	IdentityFile         Kind = "identity copy"
+	ManifestFile         Kind = "manifest copy" // of the WAL or the Raft log
+	CheckpointFile       Kind = "checkpoint copy"
+	HardStateFile        Kind = "hardstate copy"
+	RaftSnapshotFile     Kind = "Raft snapshot"
+	ProducerSnapshotFile Kind = "producer snapshot"
+	SumsFile             Kind = "checksum file" // chronik.sums
 )
 
 // String returns the kind for display.
@@ -123,6 +127,9 @@ type Target struct {
 	config  *config.Config // nil if unknown
 	segment string         // for a LogFile, its path with the regular segment name
 	log     logSource      // for a WALFile
+	state   *stateFormat   // for a file that is not a segment
+
+	enclosingDir string // the data directory around a file that is read alone, if any
 
 	format   Format // as the caller has specified it
 	onHostFS bool   // the files are on the real file system
@@ -167,7 +174,7 @@ func Open(o Options) (*Target, error) {
 	if info.IsDir() {
 		err = cmp.Or(t.checkReadable(o.Path), datadir.CheckUnfinishedCopy(o.FS, o.Path), t.detectDir(o.Format))
 	} else {
-		err = t.detectFile(o.Format)
+		err = t.detectFile(o.Format, info.Size())
 	}
 	if err != nil {
 		return nil, err
@@ -187,7 +194,7 @@ func Open(o Options) (*Target, error) {
 	if t.Root == "" || t.Kafka {
 		return t, nil
 	}
-	if err := t.checkUnlocked(); err != nil {
+	if err := t.checkUnlocked(t.Root); err != nil {
 		return nil, err
 	}
 	if info, err := datadir.Inspect(t.fs, t.Root); err == nil { // Verify reports a damaged identity
@@ -196,14 +203,14 @@ func Open(o Options) (*Target, error) {
 	return t, t.loadTopicNames()
 }
 
-// checkUnlocked returns an error if a node is running on the directory, unless the target is live.
-func (t *Target) checkUnlocked() error {
+// checkUnlocked returns an error if a node is running on a data directory, unless the target is live.
+func (t *Target) checkUnlocked(dir string) error {
 	if t.Live {
 		return nil
 	}
-	running, err := datadir.IsLocked(t.fs, t.Root)
+	running, err := datadir.IsLocked(t.fs, dir)
 	if err == nil && running {
-		err = fmt.Errorf("data directory %s: %w; stop the node, or use --live to inspect it while it runs", t.Root,
+		err = fmt.Errorf("data directory %s: %w; stop the node, or use --live to inspect it while it runs", dir,
 			vfs.ErrLocked)
 	}
 	return err
@@ -262,91 +269,6 @@ func (t *Target) locatePartition(format Format, dir string) {
 	default:
 		t.Kafka = format == Kafka || (format == Auto && !t.exists(dir, segment.SumsFileName))
 	}
-}
-
-func (t *Target) detectFile(format Format) error {
-	dir, name := filepath.Split(filepath.Clean(t.Path))
-	dir = filepath.Clean(dir)
-	plain := name
-	for _, suffix := range []string{kafkadir.SwapSuffix, kafkadir.CleanedSuffix, kafkadir.DeletedSuffix} {
-		if stem, found := strings.CutSuffix(name, suffix); found {
-			plain, t.fs.suffix = stem, suffix
-		}
-	}
-	if kind, _, ok := segment.ParseName(plain); ok && kind == segment.Log {
-		t.Kind, t.segment = LogFile, filepath.Join(dir, plain)
-		t.locatePartition(format, dir)
-		return nil
-	}
-	if format != Chronik && kafkadir.IsSnapshot(name) {
-		t.Kind, t.Kafka, t.segment = LogFile, true, t.fs.alias(dir, name, 0)
-		return nil
-	}
-	if t.locateLogSegment() {
-		return nil
-	}
-	kind, err := inspector.IdentifyFile(t.Disk, t.Path)
-	if err == nil {
-		t.Kind = WALFile
-		t.log = logSource{kind: kind, file: filepath.Clean(t.Path)}
-		return nil
-	}
-	if !errors.Is(err, inspector.ErrNotSegment) {
-		return err
-	}
-	// No checkpoint describes a segment that was saved under another name, so it is read like one of Apache Kafka.
-	if base, ok := t.firstOffset(t.Path); ok {
-		t.Kind, t.Kafka, t.segment = LogFile, true, t.fs.alias(dir, name, base)
-		return nil
-	}
-	return fmt.Errorf("%s: %w; specify a directory, a WAL segment (%s) or a partition segment; if this is a segment "+
-		"whose first batch is damaged, name it by its first offset, as in %s", t.Path, ErrUnknownPath, walSuffix,
-		segment.Log.Name(0))
-}
-
-// locateLogSegment reports whether the file has the name and the place of a segment in wal/ or raft/ of a data
-// directory, and if so makes it the target.
-func (t *Target) locateLogSegment() bool {
-	path := t.resolvePath()
-	dir := filepath.Dir(path)
-	kinds := map[string]wal.Kind{datadir.WALDir: wal.KindWAL, datadir.RaftDir: wal.KindRaft}
-	kind, isLogDir := kinds[filepath.Base(dir)]
-	class := wal.Classify(filepath.Base(path))
-	if !isLogDir || (class != wal.SegmentFile && class != wal.SpareFile) || !volume.IsDataDir(t.fs, filepath.Dir(dir)) {
-		return false
-	}
-	t.Kind = WALFile
-	t.Root = filepath.Dir(dir)
-	t.log = logSource{dir: dir, kind: kind, file: path}
-	return true
-}
-
-// resolvePath returns the path of the file in a form that names its directory.
-func (t *Target) resolvePath() string {
-	path := filepath.Clean(t.Path)
-	if dir := filepath.Base(filepath.Dir(path)); t.onHostFS && (dir == "." || dir == "..") {
-		if abs, err := filepath.Abs(path); err == nil {
-			return abs
-		}
-	}
-	return path
-}
-
-// firstOffset returns an offset that is at most the first one in a file. ok reports whether the file begins like a
-// record batch or a message.
-func (t *Target) firstOffset(path string) (offset int64, ok bool) {
-	f, err := t.Disk.OpenFile(path, os.O_RDONLY)
-	if err != nil {
-		return 0, false
-	}
-	defer f.Close()
-	head := make([]byte, batch.HeaderSize)
-	n, _ := f.ReadAt(head, 0)
-	if size, _ := f.Size(); batch.IsMessage(head[:n]) {
-		return 0, int64(batch.MessageSize(head)) <= size // a compressed message has the offset of its last record
-	}
-	h, err := batch.Parse(head[:n])
-	return max(h.BaseOffset, 0), err == nil
 }
 
 // walSuffix is the file extension of the segments in wal/ and raft/.

@@ -28,9 +28,10 @@ func newWalVerify(a *output.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify [PATH...]",
 		Short: "Check all files for damage and explain each finding",
-		Long: `Read all files under PATH (a data directory, a partition directory, one segment, or a Kafka log
+		Long: `Read all files under PATH (a data directory, a partition directory, one file, or a Kafka log
 directory) and report every finding: the file and byte position, which partitions and offsets were
 stored there, and the evidence. For a data directory, end with the cause, the loss and the next step.
+A single file may have any name, because it is identified by its content.
 
 With several paths, or with a folder that has directories of brokers up to three levels below it,
 each is verified, and the exit code is the most severe one.
