@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/raftdump"
+	"chronik.dev/chronik/walinspect"
 )
 
 // Command returns the commands for the Raft state of the controller quorum.
@@ -29,7 +30,10 @@ HardState (term, vote and commit index, stored in two copies), and the metadata 
 
 DIR is a chronik data directory, its raft/ directory, or a separate copy of a raft/ directory. For
 dump, verify and compare, it may also be Apache Kafka's __cluster_metadata-0, or the log directory
-that has it. An index is then an offset, and a term is an epoch.`,
+that has it. An index is then an offset, and a term is an epoch.
+
+verify also takes a single file under any name, and the snapshot commands take a single snapshot.
+'chronik wal dump' prints the entries of a single segment.`,
 		GroupID: usage.GroupRecover,
 	}
 	return usage.CommandGroup(cmd, newRaftDump(a), newRaftHardState(a), newRaftVerify(a), newRaftSnapshot(a),
@@ -51,12 +55,42 @@ func (o *raftOptions) command(name, path string) advice.Step {
 	return advice.Command(name).OptionalFlag("--live", o.live).Arg(path)
 }
 
+// openFile identifies a single file by its content. It returns nil if path is not a file.
+func (o *raftOptions) openFile(path string, progress func(done, total int64)) (*walinspect.Target, error) {
+	if info, err := o.fs.Stat(path); err != nil || info.IsDir() {
+		return nil, nil // opening it as a directory reports the error
+	}
+	files := &inspect.Options{FS: o.fs, Format: "auto", Live: o.live}
+	return files.Open(path, progress)
+}
+
+// openSnapshots is like open, but also accepts a single snapshot.
+func (o *raftOptions) openSnapshots(path string) (*raftdump.Dir, error) {
+	if file, err := o.openFile(path, nil); err == nil && file != nil && file.Kind == walinspect.RaftSnapshotFile {
+		return file.RaftSnapshot(), nil
+	}
+	return o.open(path)
+}
+
+// open opens a directory with Raft state. For a file, the error names the command that reads it.
 func (o *raftOptions) open(path string) (*raftdump.Dir, error) {
+	file, err := o.openFile(path, nil)
+	if err != nil {
+		return nil, err
+	}
+	if file != nil {
+		return nil, needsDirectoryError(file)
+	}
 	d, err := raftdump.Open(raftdump.Options{FS: o.fs, Path: path, Live: o.live})
 	if err != nil {
 		return nil, fmt.Errorf("cannot open %s: %w", path, err)
 	}
 	return d, nil
+}
+
+func needsDirectoryError(file *walinspect.Target) error {
+	return fmt.Errorf("%s is a single file (%s), but this command needs all of raft/; specify the directory, or run %s",
+		file.Path, file.Kind, file.ReadCommand().Quoted())
 }
 
 // raftStartedError returns the error to report if err means that a node started on the directory during the read, and

@@ -29,6 +29,9 @@ HardState, and the snapshots. A scan does not check the files against each other
 			if err != nil {
 				return err
 			}
+			if target.IsFile() {
+				return needsDirectoryError(target)
+			}
 			scan, err := target.ScanRaft()
 			if err != nil {
 				return fmt.Errorf("cannot scan %s: %w", args[0], err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -27,7 +26,9 @@ func newRaftSnapshot(a *output.App) *cobra.Command {
 		Use:   "snapshot",
 		Short: "List, verify and dump metadata snapshots",
 		Long: `Read raft/snapshots. A snapshot holds the cluster metadata and the quorum's membership as of one
-Raft index. A node keeps the two newest snapshots.`,
+Raft index. A node keeps the two newest snapshots.
+
+In place of DIR, these commands also take a single snapshot file under any name.`,
 	}
 	return usage.CommandGroup(cmd, newSnapshotList(a), newSnapshotVerify(a), newSnapshotDump(a))
 }
@@ -40,7 +41,7 @@ func newSnapshotList(a *output.App) *cobra.Command {
 		Example: `  chronik raft snapshot list ./chronik-data`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			d, err := o.open(args[0])
+			d, err := o.openSnapshots(args[0])
 			if err != nil {
 				return err
 			}
@@ -99,15 +100,9 @@ Exit codes: 0 clean, 3 corruption, 5 the node is running, 6 I/O error, 15 unknow
 		Example: `  chronik raft snapshot verify ./chronik-data`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			d, err := o.open(args[0])
+			target, err := o.openToVerify(args[0], datadir.SnapshotsDir, nil)
 			if err != nil {
 				return err
-			}
-			target, err := walinspect.Open(walinspect.Options{
-				FS: a.Host.FS, Path: d.Path, Live: o.live, Only: filepath.Join(d.Path, datadir.SnapshotsDir),
-			})
-			if err != nil {
-				return fmt.Errorf("cannot open %s: %w", args[0], err)
 			}
 			return inspect.PrintFindings(a, "raft-snapshot-verify", target, walinspect.Default, a.NewProgress())
 		},
@@ -126,7 +121,7 @@ func newSnapshotDump(a *output.App) *cobra.Command {
   chronik raft snapshot dump --index 40 -o json ./chronik-data`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			d, err := o.open(args[0])
+			d, err := o.openSnapshots(args[0])
 			if err != nil {
 				return err
 			}

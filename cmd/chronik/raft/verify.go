@@ -3,6 +3,7 @@ package raft
 import (
 	"fmt"
 	"io"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,13 +25,15 @@ type raftVerifyOptions struct {
 func newRaftVerify(a *output.App) *cobra.Command {
 	o := &raftVerifyOptions{raftOptions: raftOptions{fs: a.Host.FS}}
 	cmd := &cobra.Command{
-		Use:   "verify DIR",
+		Use:   "verify PATH",
 		Short: "Check the Raft state for damage and inconsistencies",
 		Long: `Check the Raft state of the controller quorum and report every finding, as 'chronik wal verify' does
 for a whole data directory. The HardState copies, the snapshots and the Raft log must be intact, and
 consistent with each other, with the node's identity and with the checkpoint. Applying the entries
 between the two snapshots to the older one must produce the newer one. Each finding names a rule;
 docs/internals/rules/raft.md explains the rules.
+
+PATH may also be a single file under any name, which is judged by its content.
 
 --deep also reads the whole WAL and checks the Raft indexes that it refers to.
 
@@ -53,17 +56,34 @@ func (o *raftVerifyOptions) run(a *output.App, path string) error {
 	if raftdump.IsKafka(a.Host.FS, path) {
 		return o.verifyKafka(a, path)
 	}
-	d, err := o.open(path)
+	bar := a.NewProgress()
+	defer bar.Clear()
+	target, err := o.openToVerify(path, "", bar.Update)
 	if err != nil {
 		return err
 	}
-	bar := a.NewProgress()
-	defer bar.Clear()
-	target, err := walinspect.Open(walinspect.Options{FS: a.Host.FS, Path: d.Path, Live: o.live, Progress: bar.Update})
-	if err != nil {
-		return fmt.Errorf("cannot open %s: %w", path, err)
-	}
 	return inspect.PrintFindings(a, "raft-verify", target, inspect.LevelOf(false, o.deep), bar)
+}
+
+// openToVerify opens a single file, or the Raft state in a directory. If part is not empty, only the findings in that
+// subdirectory of raft/ are reported.
+func (o *raftOptions) openToVerify(path, part string, progress func(done, total int64)) (*walinspect.Target, error) {
+	if file, err := o.openFile(path, progress); file != nil || err != nil {
+		return file, err
+	}
+	d, err := o.open(path)
+	if err != nil {
+		return nil, err
+	}
+	options := walinspect.Options{FS: o.fs, Path: d.Path, Live: o.live, Progress: progress}
+	if part != "" {
+		options.Only = filepath.Join(d.Path, part)
+	}
+	target, err := walinspect.Open(options)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open %s: %w", path, err)
+	}
+	return target, nil
 }
 
 func (o *raftVerifyOptions) verifyKafka(a *output.App, path string) error {
