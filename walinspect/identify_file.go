@@ -22,7 +22,10 @@ import (
 const headSize = 4096
 
 // IsFile reports whether the target is a single file.
-func (t *Target) IsFile() bool { return t.Kind == WALFile || t.Kind == LogFile || t.state != nil }
+func (t *Target) IsFile() bool { return t.Kind == WALFile || t.Kind == LogFile || t.IsStateFile() }
+
+// IsStateFile reports whether the target is a single file that holds no records.
+func (t *Target) IsStateFile() bool { return t.state != nil }
 
 // detectFile decides what a named file is. A segment in its place in a data directory or a Kafka log directory is read
 // as part of it. Any other file is read alone, so that neither its name nor its neighbors affect the verdict.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/walinspect/diagcode"
@@ -18,6 +19,9 @@ func (t target) describe(p *Problem) string {
 	text := strings.Replace(p.cause.diagnosis, "%s", f.File, 1)
 	base, isFirstCopy := strings.CutSuffix(f.File, ".0")
 	switch m := t.Membership(); {
+	case t.IsStateFile() && f.Verdict == finding.Corrupt:
+		return fmt.Sprintf("The file (%s) is damaged. It holds no records. Only its data directory shows whether the "+
+			"node starts, so run the command on that directory.", t.Kind)
 	case p.Code == diagcode.StateFileCopy && isFirstCopy && p.files[base+".1"]:
 		return fmt.Sprintf("Both copies of %s are unusable. The first diagnosis says how to proceed.", base)
 	case t.Root == "", t.Kafka:
