@@ -13,6 +13,9 @@ var procs = []int{1, 2, 16}
 const (
 	quickTime = time.Second           // a test that needs less CPU time is quick
 	tinyTime  = 20 * time.Millisecond // and one that needs less than this is tiny
+	// batchTime is the CPU time after which the further tests of a package get another process. A batch then ends long
+	// before batchLimit, also on a busy machine.
+	batchTime = 20 * time.Second
 
 	tinyRuns = 5   // in each round
 	rareRuns = 0.1 // in each round, of a test that is slow or starts no goroutine
@@ -69,8 +72,21 @@ func nextRound(tests []*test, procs int) (batches []batch) {
 		}
 	}
 	for k, tests := range due {
-		batches = append(batches, batch{tests: tests, count: k.count, procs: procs})
+		rand.Shuffle(len(tests), func(i, j int) { tests[i], tests[j] = tests[j], tests[i] })
+		for len(tests) > 0 {
+			n := countWithinBatchTime(tests)
+			batches = append(batches, batch{tests: tests[:n], count: k.count, procs: procs})
+			tests = tests[n:]
+		}
 	}
 	rand.Shuffle(len(batches), func(i, j int) { batches[i], batches[j] = batches[j], batches[i] })
 	return batches
+}
+
+// countWithinBatchTime returns how many of the first tests form a batch, which is at least one.
+func countWithinBatchTime(tests []*test) (n int) {
+	for used := time.Duration(0); n < len(tests) && used < batchTime; n++ {
+		used += tests[n].cpuTime
+	}
+	return n
 }

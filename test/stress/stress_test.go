@@ -108,3 +108,18 @@ func TestFindFailed(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowPackageIsSplit(t *testing.T) {
+	pkg := &testPackage{}
+	var tests []*test
+	for range 5 {
+		tests = append(tests, &test{pkg: pkg, cpuTime: batchTime / 2, credit: 0.95})
+	}
+	var sizes []int
+	for _, b := range nextRound(tests, 1) {
+		sizes = append(sizes, len(b.tests))
+	}
+	if slices.Sort(sizes); !slices.Equal(sizes, []int{1, 2, 2}) {
+		t.Errorf("five tests of half a batch's time form batches of the sizes %v, want 1, 2 and 2", sizes)
+	}
+}
