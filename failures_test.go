@@ -16,9 +16,7 @@ var (
 	errorName  = regexp.MustCompile(`^err|Err`)
 )
 
-// TestFailureMessages checks that a test that fails does not print values alone.
-func TestFailureMessages(t *testing.T) { checkAllFiles(t, checkFailureMessages) }
-
+// checkFailureMessages reports a test that would fail with values alone.
 func checkFailureMessages(s sourceFile, report reportFunc) {
 	if !slices.ContainsFunc(s.ast.Imports, isImportOfTesting) && !s.isTest() {
 		return

@@ -69,7 +69,7 @@ type reportFunc func(line int, format string, args ...any)
 
 type styleRule func(sourceFile, reportFunc)
 
-var styleRules = []styleRule{checkColumns, checkSizes, checkParentheses, checkDocComments}
+var styleRules = []styleRule{checkColumns, checkSizes, checkParentheses, checkDocComments, checkFailureMessages}
 
 func TestStyle(t *testing.T) { checkAllFiles(t, styleRules...) }
 
