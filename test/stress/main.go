@@ -71,7 +71,7 @@ func main() {
 func stress(ctx context.Context, o options, out io.Writer) (failures int, err error) {
 	switch {
 	case len(o.packages) == 0:
-		return 0, errors.New("no package is named; run `make stress`, or add packages such as ./broker/...")
+		return 0, errors.New("no package is named; run `make stress`, or add the packages after the flags")
 	case o.processes < 1 || o.busy < 0 || o.duration < 0:
 		return 0, errors.New("-p must be at least 1, and -busy and -for must not be negative")
 	case strings.Contains(o.pattern, "/"):
