@@ -17,7 +17,9 @@ import (
 	"chronik.dev/chronik/broker/coordinator/group"
 )
 
+// liveHeap waits for the goroutines that are ending. Otherwise their memory would be freed during a later measurement.
 func liveHeap() int64 {
+	synctest.Wait()
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.GC()
@@ -26,7 +28,9 @@ func liveHeap() int64 {
 }
 
 // TestEstimatesMatchTheHeap compares what a budget counts with the memory that closing the coordinator frees.
-func TestEstimatesMatchTheHeap(t *testing.T) {
+func TestEstimatesMatchTheHeap(t *testing.T) { synctest.Test(t, testEstimatesMatchTheHeap) }
+
+func testEstimatesMatchTheHeap(t *testing.T) {
 	const count = 2000
 	check := func(what string, b *stateBudget, release func()) {
 		estimate, items, before := b.bytes.Load(), b.items.Load(), liveHeap()
@@ -34,7 +38,9 @@ func TestEstimatesMatchTheHeap(t *testing.T) {
 		freed := before - liveHeap()
 		t.Logf("%s: %d bytes each, estimated as %d", what, freed/count, estimate/count)
 		if items != count || freed > estimate*5/4 || b.bytes.Load() != 0 || b.items.Load() != 0 {
-			t.Errorf("%s: %d counted, and %d bytes after the end", what, items, b.bytes.Load())
+			t.Errorf("%s: the budget counts %d with %d bytes, Close frees %d bytes, and %d with %d bytes stay counted; "+
+				"want %d, at most a quarter more freed than counted, and nothing left", what, items, estimate, freed,
+				b.items.Load(), b.bytes.Load(), count)
 		}
 	}
 	n := startNode(newMemoryStore(), "group.initial.rebalance.delay.ms=0")
