@@ -407,8 +407,9 @@ func (c *cluster) checkIdentical(nodes ...*node) {
 	}
 }
 
-func (c *cluster) read(l *partition.Log) (all []byte) {
+func (c *cluster) read(l *partition.Log) []byte {
 	c.t.Helper()
+	all := make([]byte, 0, l.Size())
 	for at := l.LocalStart(); at < l.HighWatermark(); {
 		b, err := l.Read(partition.ReadRequest{
 			Offset: at, UpTo: l.HighWatermark(), MaxBytes: 1 << 20, AtLeastOne: true,
