@@ -2,6 +2,7 @@ package vfstest
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -17,8 +18,11 @@ type content struct {
 
 type page struct {
 	owner uint64
-	b     [vfs.BlockSize]byte
+	b     *[vfs.BlockSize]byte
 }
+
+// noOwner is the owner of a page whose bytes belong to a write.
+const noOwner = math.MaxUint64
 
 var owners atomic.Uint64
 
@@ -30,18 +34,31 @@ func (c *content) share() content {
 
 // writablePage returns page i for writing. truncate keeps the bytes past the size zero.
 func (c *content) writablePage(i int) *page {
+	if i < len(c.pages) && c.pages[i] != nil && c.pages[i].owner == c.owner {
+		return c.pages[i]
+	}
+	p := &page{owner: c.owner, b: new([vfs.BlockSize]byte)}
+	c.readAt(p.b[:], int64(i)*vfs.BlockSize)
+	c.setPage(i, p)
+	return p
+}
+
+func (c *content) setPage(i int, p *page) {
 	if i >= len(c.pages) {
 		c.pages = append(c.pages, make([]*page, i+1-len(c.pages))...)
 	}
-	p := c.pages[i]
-	switch {
-	case p == nil:
-		p = &page{owner: c.owner}
-		c.pages[i] = p
-	case p.owner != c.owner:
-		q := &page{owner: c.owner, b: p.b}
-		c.pages[i], p = q, q
+	c.pages[i] = p
+}
+
+// storeSectors is like writeAt for the sectors of one block, which the caller never changes. If they are the whole
+// block, it keeps them without a copy, and returns their page.
+func (c *content) storeSectors(sectors []byte, off int64) *page {
+	if len(sectors) < vfs.BlockSize || allZero(sectors) {
+		c.writeAt(sectors, off)
+		return nil
 	}
+	p := &page{owner: noOwner, b: (*[vfs.BlockSize]byte)(sectors)}
+	c.setPage(int(off/vfs.BlockSize), p)
 	return p
 }
 

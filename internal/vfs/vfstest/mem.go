@@ -66,10 +66,11 @@ type node struct {
 
 // unit is a pending change of a file: one sector if data is set, and otherwise a size change.
 type unit struct {
-	seq  uint64
-	at   int64  // position of the sector, or the previous size
-	data []byte // SectorSize bytes; nil for a size change
-	size int64
+	seq   uint64
+	at    int64  // position of the sector, or the previous size
+	data  []byte // SectorSize bytes; nil for a size change
+	size  int64
+	block *page // has data among its sectors, if the write has replaced the whole block
 }
 
 // dirop is an atomic change of directory entries. A rename can affect two directories.

@@ -427,3 +427,27 @@ func TestMkdirAllAfterAKill(t *testing.T) {
 		}
 	}
 }
+
+// TestWholeBlockStaysDurable overwrites a byte of a block that the file and the disk share, and of the caller's buffer.
+func TestWholeBlockStaysDurable(t *testing.T) {
+	m := NewMem(1)
+	want := bytes.Repeat([]byte{'a'}, 2*vfs.BlockSize)
+	buffer := bytes.Clone(want)
+	if err := vfs.WriteFile(m, "/f", buffer); err != nil {
+		t.Fatal(err)
+	}
+	buffer[0] = 'b'
+	f, err := m.OpenFile("/f", os.O_RDWR)
+	if err == nil {
+		_, err = f.WriteAt([]byte{'c'}, 1)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := m.CrashMode(rand.New(rand.NewPCG(1, 1)), None).Bytes("/f"); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("after a power loss, the file begins with %.4q (%v); want only the bytes that were fsynced", got, err)
+	}
+	if got, err := m.Bytes("/f"); err != nil || !bytes.HasPrefix(got, []byte("aca")) {
+		t.Errorf("the file begins with %.4q (%v), want aca", got, err)
+	}
+}

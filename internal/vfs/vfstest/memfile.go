@@ -115,12 +115,13 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 
 // write changes the content, and records the affected sectors and the size as pending.
 func (m *Mem) write(n *node, p []byte, off int64) {
-	n.cur.writeAt(p, off)
 	end := off + int64(len(p))
 	from := off / vfs.SectorSize * vfs.SectorSize
 	to := (end + vfs.SectorSize - 1) / vfs.SectorSize * vfs.SectorSize
 	data := make([]byte, to-from)
-	n.cur.readAt(data, from)
+	n.cur.readAt(data[:off-from], from)
+	copy(data[off-from:], p)
+	n.cur.readAt(data[end-from:], end)
 	// This also applies if a failed sync has lost a size change that the process still sees: rewriting the bytes
 	// restores it.
 	if was := n.pendingSize(); end > was {
@@ -131,8 +132,13 @@ func (m *Mem) write(n *node, p []byte, off int64) {
 		m.used += end - n.cur.size
 		n.cur.size = end
 	}
+	var block *page
 	for at := from; at < to; at += vfs.SectorSize {
-		u := unit{seq: m.seq + 1, at: at, data: data[at-from:][:vfs.SectorSize:vfs.SectorSize]}
+		if at == from || at%vfs.BlockSize == 0 {
+			blockEnd := min(to, at-at%vfs.BlockSize+vfs.BlockSize)
+			block = n.cur.storeSectors(data[at-from:blockEnd-from], at)
+		}
+		u := unit{seq: m.seq + 1, at: at, data: data[at-from:][:vfs.SectorSize:vfs.SectorSize], block: block}
 		if !n.isRedundantZeroWrite(&u) {
 			m.seq++
 			n.pending = append(n.pending, u)
@@ -229,8 +235,16 @@ func isRewritten(later []unit, at int64, last uint64) bool {
 
 // commitFile makes all pending units of a file durable.
 func (m *Mem) commitFile(n *node) {
-	for _, u := range n.pending {
-		n.disk.apply(u)
+	const sectors = vfs.BlockSize / vfs.SectorSize
+	for rest := n.pending; len(rest) > 0; {
+		// The units of one block are adjacent. If all of them are pending, the disk shares their page.
+		if u := rest[0]; u.block != nil && len(rest) >= sectors && rest[sectors-1].block == u.block {
+			n.disk.setPage(int(u.at/vfs.BlockSize), u.block)
+			rest = rest[sectors:]
+		} else {
+			n.disk.apply(u)
+			rest = rest[1:]
+		}
 	}
 	m.setPending(n, n.pending[:0])
 }
