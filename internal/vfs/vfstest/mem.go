@@ -367,6 +367,15 @@ func (m *Mem) Stat(name string) (fs.FileInfo, error) {
 	return n.info(filepath.Base(name)), nil
 }
 
+// Identify implements vfs.Identifier. A crash image keeps the IDs, as a snapshot of a volume does.
+func (m *Mem) Identify(name string) (vfs.FileID, error) {
+	info, err := m.Stat(name)
+	if err != nil {
+		return vfs.FileID{}, err
+	}
+	return vfs.FileID{Inode: info.(memInfo).n.id}, nil
+}
+
 // Lock implements FS.
 func (m *Mem) Lock(dir string) (io.Closer, error) {
 	if err := m.beginCall("lock", dir); err != nil {

@@ -126,6 +126,11 @@ func (t fileTree) Free(dir string) (int64, error) {
 	return query(t, "statfs", dir, vfs.FS.Free)
 }
 
+// Identify implements vfs.Identifier.
+func (t fileTree) Identify(name string) (vfs.FileID, error) {
+	return query(t, "stat", name, vfs.Identify)
+}
+
 // DiskSize implements vfs.Sizer.
 func (t fileTree) DiskSize(dir string) (int64, error) {
 	if m := t.mountOf(dir).machine; m != nil && m.world.DiskSize > 0 {
