@@ -203,6 +203,7 @@ func (b *Broker) recoverLogs(o Options, firstStartup bool) error {
 	}
 	b.storage.LogOfflinePartitions(result.Offline)
 	b.replication.Marks.MarkUndecidedEnds(len(b.storage.Report().UndecidedLosses()) > 0)
+	b.cleanStop.Load()
 	return nil
 }
 
@@ -238,6 +239,7 @@ func (b *Broker) startReplication() {
 			b.incidents.Report(i)
 		},
 		OnPossibleLoss: b.holdAfterPossibleLoss,
+		StoppedCleanly: b.cleanStop.Covers,
 		StartupImage:   b.startupImage,
 		WAL:            b.storage.WAL(),
 		Outbox:         b.storage.Outbox(),

@@ -22,6 +22,8 @@ type Survey struct {
 	// FormerISR has the members of each ISR that this node has seen since its startup, and since the last unclean
 	// election. The controller may have fenced them, which says nothing about their records.
 	FormerISR []int32
+	// StoppedCleanly means that the node has stopped cleanly with this log, and has not used it since.
+	StoppedCleanly bool
 
 	Committed int64         // an offset that this replica knows to have been committed
 	Used      int64         // see inventory.Evidence
@@ -64,7 +66,7 @@ type Decision struct {
 	Committed  int64    // the highest offset that any replica knows to have been committed
 	Uncompared []int32  // for Lead: absent replicas that may hold more than this one
 	Witnesses  []int32  // for Wait: the absent replicas of which one must confirm this log
-	Confirmed  bool     // for Lead: a second member of the ISR has the same records
+	Confirmed  bool     // for Lead: a second member of the ISR or a clean stop vouches for this log
 
 	AcceptedBy      inventory.Source // of the consent or the policy on which the decision rests, if any
 	IsLossAccepted  bool             // a handover must pass the consent on
@@ -103,7 +105,7 @@ func Decide(a Assignment, s Survey) Decision {
 	}
 	d := Decision{
 		Start: p.Start, End: p.KeptEnd, UsedEnd: p.UsedEnd, Committed: p.Committed,
-		Confirmed:       s.anyInISR(a, func(*Summary) bool { return true }),
+		Confirmed:       s.anyInISR(a, func(*Summary) bool { return true }) || s.trustsCleanStop(),
 		IsLossAccepted:  consent.LostEnd.IsGiven() || (consent.Plan != nil && p.MayLose()),
 		AcceptedBy:      p.AcceptedBy,
 		HolesAcceptedBy: consent.Holes,
@@ -153,6 +155,13 @@ func Decide(a Assignment, s Survey) Decision {
 	return d
 }
 
+// trustsCleanStop reports whether a clean stop stands in for a witness. Any sign of a rollback or of damage outweighs
+// it. So does a recovery, whose metadata may have an older ISR.
+func (s *Survey) trustsCleanStop() bool {
+	isIntact := s.Own.State == Unverified && s.Own.Report == NoReport && !s.Own.Corrupt
+	return s.StoppedCleanly && isIntact && s.Promise == nil
+}
+
 // anyInISR reports whether a condition holds for another member of the ISR whose log is open.
 func (s *Survey) anyInISR(a Assignment, holds func(*Summary) bool) bool {
 	return slices.ContainsFunc(s.Others, func(o Summary) bool {
@@ -160,8 +169,8 @@ func (s *Survey) anyInISR(a Assignment, holds func(*Summary) bool) bool {
 	})
 }
 
-// listAbsentWitnesses returns the absent members of the ISR, if no other member has confirmed this log. Each would
-// reveal that the log is stale, so no time ends the wait for them.
+// listAbsentWitnesses returns the absent members of the ISR, if nothing has confirmed this log. Each would reveal
+// that the log is stale, so no time ends the wait for them.
 func (s *Survey) listAbsentWitnesses(a Assignment, isConfirmed bool) []int32 {
 	members := a.ISR
 	if s.Own.verifiedEpoch == 0 {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -178,6 +179,33 @@ func TestAbsentReplicasAreAwaited(t *testing.T) {
 		{name: "a replica that is being scanned", isr: isr1, own: short, waited: time.Hour,
 			others: []Summary{{Node: 2, State: Scanning, Corrupt: true}}, want: "wait "},
 	} {
+		c.run(t)
+	}
+}
+
+func TestCleanStopStandsInForWitness(t *testing.T) {
+	const wait = "wait absent-replica"
+	behind := []Summary{logOf(3, 1, 50)}
+	for _, c := range []comparisonCase{
+		{name: "at first", own: short, others: behind, waited: time.Second, want: wait},
+		{name: "after the grace", own: short, others: behind, want: "lead [2]"},
+		{name: "with a former member", own: short, isr: isr1, want: "lead [2 3]"},
+		{name: "a replica knows of later records", own: short, want: "wait missing-tail",
+			others: []Summary{logOf(3, 1, 150).with(committedTo(150))}},
+		{name: "a known rollback", own: short.with(func(s *Summary) { s.State = RolledBack }), others: behind,
+			want: wait},
+		{name: "an undecided end", own: short.with(func(s *Summary) { s.Report = ReportedUnprovenEnd }), want: wait},
+		{name: "corruption", own: short.with(func(s *Summary) { s.Corrupt = true }), want: wait},
+		{name: "an unfinished recovery", own: short, promise: &inventory.Promise{KeptEnd: 100}, want: wait},
+	} {
+		if c.isr == nil {
+			c.isr = isr12
+		}
+		c.waited = cmp.Or(c.waited, absentReplicaGrace)
+		c.adjust = func(s *Survey) {
+			s.StoppedCleanly = true
+			s.FormerISR = isr12
+		}
 		c.run(t)
 	}
 }

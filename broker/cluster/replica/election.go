@@ -153,6 +153,7 @@ func (rl *replicatedLog) applySurvey(leaderEpoch int32, s Survey, report DamageR
 	}
 	s.Own = rl.summaryLocked()
 	s.Own.Report = report
+	s.StoppedCleanly = rl.m.opts.StoppedCleanly(rl.id, s.Own.End)
 	// A later registration no longer reports the undecided end of an earlier startup.
 	if report == NoReport && rl.m.isEndUndecided(rl.id) {
 		s.Own.Report = ReportedUnprovenEnd
@@ -227,7 +228,7 @@ func (rl *replicatedLog) applySurvey(leaderEpoch int32, s Survey, report DamageR
 func (rl *replicatedLog) compareReturnedLocked(others []Summary) (incidents []string) {
 	rl.replica.SetLogEnds(rl.log.Offsets())
 	for _, o := range others {
-		// If a second ISR member confirmed this log, the extra records are the unreplicated tail of an earlier leader.
+		// If this log was confirmed, the extra records are the unreplicated tail of an earlier leader.
 		if from := rl.replica.CompareReturned(o); from >= 0 && !rl.replica.confirmed {
 			incidents = append(incidents, fmt.Sprintf("node %d began to lead %s while node %d was down, and lacks "+
 				"that node's offsets %d to %d; they may have been acknowledged, and node %[3]d keeps a copy of them",

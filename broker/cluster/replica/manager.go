@@ -60,6 +60,8 @@ type Options struct {
 	OnPossibleLoss func(message string)
 	// StartupImage is the metadata with which the node has started. It may be nil.
 	StartupImage *metadata.Image
+	// StoppedCleanly returns Survey.StoppedCleanly for a log that ends at an offset. It must not block, and may be nil.
+	StoppedCleanly func(id ident.TopicPartition, end int64) bool
 	// Promise returns Survey.Promise, and the nodes whose replicas that plan has counted. It may be nil.
 	Promise        func(ident.TopicPartition) (promise *inventory.Promise, survivors []int32)
 	OnLossAccepted func(Blocked) // called when an operator overrides a blocked replica; may be nil
@@ -118,6 +120,9 @@ func NewManager(o Options) *Manager {
 	}
 	if o.Committed == nil {
 		o.Committed = (*partition.Log).HighWatermark
+	}
+	if o.StoppedCleanly == nil {
+		o.StoppedCleanly = func(ident.TopicPartition, int64) bool { return false }
 	}
 	if o.OnVerified == nil {
 		o.OnVerified = func() {}

@@ -28,7 +28,7 @@ type verification struct {
 	suspect       []int32         // the same, while they may hold other records under this leader's epoch numbers
 	longerLogSeen map[int32]int64 // by node, the broker epoch in which a follower had a longer log than this leader
 	firstLedEpoch int32           // the leader epoch in which it began to lead
-	confirmed     bool            // a second member of the ISR had the same records at that time
+	confirmed     bool            // see Decision.Confirmed
 	// lossAccepted is that of the Summary. keptEnd is the end of the best log at the time of that consent.
 	lossAccepted bool
 	keptEnd      int64

@@ -21,6 +21,7 @@ const (
 	RefillFile       = "refill.json"
 	UndecidedFile    = "undecided.json"
 	ArchiveHomeFile  = "archive-home.json"
+	CleanStopFile    = "clean-stop.json"
 
 	UnfinishedCopyFile = "unfinished-copy.json" // written by the offline tools; see BeginCopy
 )
@@ -120,5 +121,5 @@ func removeMarker(fsys vfs.FS, path, name string) error {
 func IsMarker(name string) bool {
 	return name == ExcludedFile || name == MemberFile || name == RolledBackFile || name == ClockPauseFile ||
 		name == DeletionHoldFile || name == UnfinishedCopyFile || name == RefillFile || name == UnsharedFile ||
-		name == UndecidedFile || name == ArchiveHomeFile
+		name == UndecidedFile || name == ArchiveHomeFile || name == CleanStopFile
 }

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"encoding/json"
+	"errors"
 	"reflect"
 	"testing"
 	"time"
@@ -45,6 +46,21 @@ func TestStoredUndecidedEndsKeepTheirFields(t *testing.T) {
 	want := ArchiveHome{"5d1c0e7a9b3f2468", "/var/lib/chronik", "a07c41e9d3b85f62", "node1"}
 	if _, err := ReadMarker(vfs.OS, sample, ArchiveHomeFile, &home); err != nil || home != want {
 		t.Errorf("got %+v and %v, want %+v", home, err, want)
+	}
+}
+
+func TestStoredCleanStopKeepsItsFields(t *testing.T) {
+	const sample = "../../../test/testdata/upgrade/clean-stop"
+	var file cleanStopFile
+	_, readErr := ReadMarker(vfs.OS, sample, CleanStopFile, &file)
+	ends, err := file.decode(CleanStopFile)
+	want := CleanEnds{{TopicID: [16]byte{1}, Partition: 2}: 20}
+	id := vfs.FileID{Inode: 12, BirthNS: 1799531693000000000}
+	if readErr != nil || err != nil || !reflect.DeepEqual(ends, want) || file.File != id {
+		t.Errorf("got %+v (%v, %v), want %v in the file %+v", file, readErr, err, want, id)
+	}
+	if ends, err := ReadCleanEnds(vfs.OS, sample); len(ends) > 0 || !errors.Is(err, ErrCopiedCleanStop) {
+		t.Errorf("the sample is a copy, but reads as %v and %v", ends, err)
 	}
 }
 
