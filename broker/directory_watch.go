@@ -30,12 +30,16 @@ type directoryWatch struct {
 	filesPerCheck int
 
 	// problem is set while an obstacle keeps lost files from being written back.
-	problem       atomic.Pointer[condition.Condition]
-	isWritingBack atomic.Bool
+	problem         atomic.Pointer[condition.Condition]
+	isWritingBack   atomic.Bool
+	hasLoggedSignal bool // only the write-back uses it
 }
 
 // check returns the reason for which the node must stop or restart, or nil.
 func (w *directoryWatch) check(checkpointInterval time.Duration) error {
+	if w.Dir.HasStopSignal() {
+		return nil // the shutdown writes back what was lost before the signal
+	}
 	keeper := w.Dir.Keeper()
 	// The files of a directory that was removed are written back like any others.
 	if keeper.IsPathChanged() && (keeper.RecreateDirectory() != nil || keeper.IsPathChanged()) {
@@ -88,7 +92,14 @@ func (w *directoryWatch) writeBack() error {
 	w.problem.Store(nil)
 	w.isWritingBack.Store(true)
 	defer w.isWritingBack.Store(false)
-	return w.Dir.WriteBackLostFiles(w.report)
+	return w.Dir.WriteBackLostFiles(func(lost []vfs.LostFile, remedy string) {
+		w.report(lost, remedy)
+		if len(lost) > 0 && w.Dir.HasStopSignal() && !w.hasLoggedSignal {
+			w.hasLoggedSignal = true
+			w.Logger.Warn("the node was asked to stop, but has the last copy of files that were deleted before that",
+				"next", remedy+"; a second signal ends the process, and loses those files")
+		}
+	})
 }
 
 // report sets the problem of files that cannot be written back, or clears it if there are none.

@@ -31,8 +31,6 @@ type Node struct {
 	// OnProgress says what Describe does not: how far a restore is, or that the broker is being closed.
 	// An empty status ends that.
 	OnProgress func(status string)
-	// OnStopping is called when a node that was ready begins its graceful shutdown.
-	OnStopping func()
 	// NewRecovery returns the part that takes part in `chronik recover`. It may be nil.
 	NewRecovery func(*Control) Recovery
 	// IsRecoverable reports whether an error is one after which chronik.recovery.wait keeps the node running. It is

@@ -131,9 +131,6 @@ func (s *server) run(ctx context.Context) (err error) {
 	})
 	select {
 	case <-ctx.Done():
-		if !errors.Is(context.Cause(ctx), errHalted) {
-			s.node.OnStopping()
-		}
 		s.log.Info("stopping", "cause", context.Cause(ctx))
 		return nil
 	case <-s.broker.Failed():
@@ -216,6 +213,7 @@ func (s *server) openBroker(ctx context.Context) error {
 		Conditions:  s.conditions,
 		Unjoined:    s.formation.unjoined,
 		Explain:     func(err error) error { return withHint(err, s.cfg.DataDir()) },
+		StopSignal:  s.signaled,
 		Restore:     s.node.Restore,
 	}
 	var opened *broker.Broker

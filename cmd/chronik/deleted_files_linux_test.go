@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -111,9 +112,57 @@ func TestDeletedFilesAreWrittenBackAtShutdown(t *testing.T) {
 	checkOrders(t, dir)
 
 	n = serveOn(t, dir)
-	removeUnderNode(t, dir)
-	_ = n.process.Stop(nodeTimeout) // the last checkpoint fails without wal/
+	process := n.process.(*harness.Process)
+	must(t, process.Signal(unix.SIGSTOP))
+	testenv.Eventually(t, "the removal of the directory", func() bool { return os.RemoveAll(dir) == nil })
+	time.Sleep(beforeSignal)
+	must(t, errors.Join(process.Signal(unix.SIGTERM), process.Signal(unix.SIGCONT)))
+	awaitExit(t, process) // the last checkpoint fails without wal/
 	checkOrders(t, dir)
+}
+
+// beforeSignal separates a removal from a later stop signal, so that the node can tell their order.
+const beforeSignal = 300 * time.Millisecond
+
+func awaitExit(t *testing.T, process *harness.Process) {
+	t.Helper()
+	if hasEnded, _ := process.WaitExit(nodeTimeout); !hasEnded {
+		t.Fatal("the node has not exited")
+	}
+}
+
+// A script stops its node, and removes the parent of the data directory without waiting.
+func TestRemovalAfterSignalIsObeyed(t *testing.T) {
+	t.Parallel()
+	job := t.TempDir() + "/job"
+	process := serveOrders(t, job+"/data").process.(*harness.Process)
+	must(t, process.Signal(unix.SIGTERM))
+	testenv.Eventually(t, "the removal of the directory", func() bool { return os.RemoveAll(job) == nil })
+	awaitExit(t, process)
+	if _, err := os.Stat(job); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the directory is back after its removal: %v", err)
+	}
+}
+
+// The node cannot create its directory again, and has the last copy of its files.
+func TestSecondSignalEndsWriteBack(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
+	job := t.TempDir() + "/job"
+	n := serveOrders(t, job+"/data")
+	process := n.process.(*harness.Process)
+	testenv.Eventually(t, "the removal of the directory", func() bool { return os.RemoveAll(job) == nil })
+	testenv.Eventually(t, "the problem files_deleted", func() bool {
+		_, metrics := getAdmin(t, n, "/metrics")
+		return strings.Contains(metrics, `chronik_conditions{kind="files_deleted"} 1`)
+	})
+	time.Sleep(beforeSignal)
+	must(t, process.Signal(unix.SIGTERM))
+	if hasEnded, why := process.WaitExit(2 * time.Second); hasEnded {
+		t.Fatalf("the first signal has ended the node, which had the last copy: %s", why)
+	}
+	must(t, process.Signal(unix.SIGINT))
+	awaitExit(t, process)
 }
 
 // Checkpoints are so frequent that one usually finds the segment deleted before the watch of the directory does.
@@ -199,6 +248,7 @@ func TestNodeKeepsLastCopyAfterFailure(t *testing.T) {
 	process := n.process.(*harness.Process)
 	must(t, errors.Join(os.Mkdir(dir+".new", 0o755), process.Signal(unix.SIGSTOP)))
 	testenv.Eventually(t, "the removal of the directory", func() bool { return os.RemoveAll(dir) == nil })
+	time.Sleep(beforeSignal)
 	must(t, errors.Join(os.Rename(dir+".new", dir), process.Signal(unix.SIGCONT), process.Signal(unix.SIGTERM)))
 	testenv.Eventually(t, "the problem files_deleted", func() bool {
 		_, metrics := getAdmin(t, n, "/metrics")
@@ -209,9 +259,7 @@ func TestNodeKeepsLastCopyAfterFailure(t *testing.T) {
 		t.Errorf("/readyz returns %d, want 503 and the advice not to stop the node: %s", code, body)
 	}
 	must(t, os.Remove(dir))
-	if hasEnded, _ := process.WaitExit(nodeTimeout); !hasEnded {
-		t.Fatal("the node has not exited after the write-back")
-	}
+	awaitExit(t, process)
 	checkOrders(t, dir)
 }
 

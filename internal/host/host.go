@@ -39,8 +39,8 @@ type Host struct {
 	Now func() time.Time
 	// Memory returns how many bytes the process may use, or 0 if that is unknown.
 	Memory func() int64
-	// NotifyStop returns a context that ends when the process is asked to stop. After stop has been called, a further
-	// request ends the process at once.
+	// NotifyStop returns a context that ends when the process is asked to stop. A second request ends the process, and
+	// so does any request after stop has been called.
 	NotifyStop func(parent context.Context) (ctx context.Context, stop context.CancelFunc)
 	// NotifyReload returns the requests to reload the settings, until stop is called. It is for a process that serves,
 	// which from then on also survives the reader of its output.
@@ -61,18 +61,16 @@ type Disk struct {
 // reload.
 func OS() Host {
 	return Host{
-		FS:         vfs.OS,
-		Dial:       (&net.Dialer{}).DialContext,
-		Lookup:     net.DefaultResolver.LookupNetIP,
-		Listen:     net.Listen,
-		Hostname:   os.Hostname,
-		IsOwnUser:  isOwnUser,
-		Now:        time.Now,
-		Memory:     usableMemory,
-		ReviseDisk: func(measured Disk) Disk { return measured },
-		NotifyStop: func(parent context.Context) (context.Context, context.CancelFunc) {
-			return signal.NotifyContext(parent, os.Interrupt, syscall.SIGTERM)
-		},
+		FS:           vfs.OS,
+		Dial:         (&net.Dialer{}).DialContext,
+		Lookup:       net.DefaultResolver.LookupNetIP,
+		Listen:       net.Listen,
+		Hostname:     os.Hostname,
+		IsOwnUser:    isOwnUser,
+		Now:          time.Now,
+		Memory:       usableMemory,
+		ReviseDisk:   func(measured Disk) Disk { return measured },
+		NotifyStop:   notifyStop,
 		NotifyReload: notifyReload,
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 )
 
 // Keeper protects the files of a locked directory from other programs, which may delete or replace them. It holds a
@@ -74,10 +75,12 @@ type keptFile struct {
 
 // LostFile is a kept file whose name has been removed, or given to another file.
 type LostFile struct {
-	Name   string // relative to the directory
-	Rank   Rank
-	IsHeld bool // its content can be written back; otherwise the other fields are unknown
-	Size   int64
+	Name       string // relative to the directory
+	Rank       Rank
+	IsReplaced bool // another file has its name
+	IsHeld     bool // its content can be written back; otherwise the following fields are unknown
+	Size       int64
+	Changed    time.Time // when it was last written, renamed or unlinked
 	// HasOtherName means that its space will not become free when it has been written back.
 	HasOtherName bool
 }
@@ -475,9 +478,10 @@ func (k *Keeper) checkLocked(f *keptFile) (_ LostFile, isLost bool) {
 	if (err == nil && SameFile(f.info, current)) || (err != nil && !isMissing(err)) {
 		return LostFile{}, false
 	}
-	lost := LostFile{Name: f.name, Rank: k.rank(f.name), HasOtherName: true}
+	lost := LostFile{Name: f.name, Rank: k.rank(f.name), IsReplaced: err == nil, HasOtherName: true}
 	if content := f.content(); content != nil {
 		lost.IsHeld = true
+		lost.Changed = readChangeTime(content)
 		// Without the size, the write-back fails in the same way, and reports the error.
 		if held, err := content.Stat(); err == nil {
 			lost.Size = held.Size()

@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // inheritance is what a file must get if root creates it, so that the users of its directory can use it too.
@@ -169,6 +172,15 @@ func SameFile(a, b fs.FileInfo) bool {
 
 // countLinks returns the number of names of a file.
 func countLinks(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Nlink) }
+
+// readChangeTime returns the ctime of a file, or the zero time if it is unknown.
+func readChangeTime(f *os.File) time.Time {
+	var st unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &st) != nil {
+		return time.Time{}
+	}
+	return time.Unix(st.Ctim.Unix())
+}
 
 // OnSameDevice reports whether two paths are known to be on the same file system.
 func OnSameDevice(fsys FS, a, b string) bool {

@@ -3,6 +3,7 @@ package vfs
 import (
 	"io/fs"
 	"os"
+	"time"
 )
 
 // OwnerCanWrite always returns true on Windows, where file ownership is not checked.
@@ -19,6 +20,8 @@ func mkdir(name string) error { return makeDirectory(name) }
 func SameFile(a, b fs.FileInfo) bool { return os.SameFile(a, b) }
 
 func countLinks(fs.FileInfo) uint64 { return 1 }
+
+func readChangeTime(*os.File) time.Time { return time.Time{} }
 
 func findKeeper(string) (*Keeper, string) { return nil, "" }
 

@@ -70,6 +70,8 @@ type Options struct {
 	Rand      io.Reader        // source of new IDs; nil means crypto/rand
 	// AllowsOtherFiles lets a new directory have plain files that are not Kafka's, as start scripts write them.
 	AllowsOtherFiles bool
+	// StopSignal is closed when the process is asked to stop. What is deleted afterwards is not written back.
+	StopSignal <-chan struct{}
 }
 
 // Dir is a data directory that this process has locked.
@@ -82,7 +84,9 @@ type Dir struct {
 	keeper    *vfs.Keeper
 	incidents *incidentLog
 
-	isWriteBackMarked bool // this process may have created WriteBackFile
+	stop              stopWatch
+	isWriteBackMarked bool            // this process may have created WriteBackFile
+	owed              map[string]bool // the result of the last ListLostFiles, without the files that were written back since
 }
 
 // Open locks a data directory and validates its node ID, cluster ID and format version. If the directory is missing or
@@ -107,10 +111,11 @@ func Open(fsys vfs.FS, path string, o Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
-	d := &Dir{fsys: fsys, path: path, lock: lock, keeper: vfs.Keep(lock, rankFile)}
+	d := &Dir{fsys: fsys, path: path, lock: lock, keeper: vfs.Keep(lock, rankFile), owed: map[string]bool{}}
 	if err := d.open(o); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
+	d.watchStopSignal(o.StopSignal)
 	return d, nil
 }
 
@@ -390,7 +395,12 @@ func (d *Dir) MarkBootstrapped() error {
 }
 
 // Close releases the lock. A node calls WriteBackLostFiles first.
-func (d *Dir) Close() error { return d.lock.Close() }
+func (d *Dir) Close() error {
+	if d.stop.close != nil {
+		d.stop.close()
+	}
+	return d.lock.Close()
+}
 
 // Info is the result of Inspect.
 type Info struct {

@@ -43,10 +43,10 @@ func (d *Dir) IsReplacedByNode() bool {
 	return d.keeper.IsPathChanged() && slices.ContainsFunc(names[:], d.keeper.ExistsAtPath)
 }
 
-// ListLostFiles returns all files that another program has deleted or replaced, the essential ones first. The directory
-// has WriteBackFile from a call that finds one until a call that finds none.
+// ListLostFiles returns all files that another program has replaced, or has deleted before the stop signal, with the
+// essential ones first. The directory has WriteBackFile from a call that finds one until a call that finds none.
 func (d *Dir) ListLostFiles() []vfs.LostFile {
-	lost := d.keeper.FindLost(d.keeper.ListFiles())
+	lost := d.selectOwed(d.keeper.FindLost(d.keeper.ListFiles()))
 	slices.SortStableFunc(lost, func(a, b vfs.LostFile) int { return cmp.Compare(b.Rank, a.Rank) })
 	d.markWriteBack(len(lost) > 0)
 	return lost
@@ -160,11 +160,11 @@ const (
 	maxDeletionPauses = 60
 )
 
-// WriteBackLostFiles writes back the files that another program has deleted or replaced, and records an incident.
+// WriteBackLostFiles writes back the files of ListLostFiles, and records an incident.
 // Nothing else may write to the directory any more.
 //
-// It does not return while this process has the last copy of a file. After each round it calls report with the files
-// that it could not write, and with what an operator must do about them.
+// It does not return while this process has the last copy of such a file. After each round it calls report with the
+// files that it could not write, and with what an operator must do about them.
 func (d *Dir) WriteBackLostFiles(report func(lost []vfs.LostFile, remedy string)) error {
 	var all []vfs.LostFile
 	isKnown := map[string]bool{} // the names in all
@@ -183,10 +183,14 @@ func (d *Dir) WriteBackLostFiles(report func(lost []vfs.LostFile, remedy string)
 			if !f.IsHeld {
 				continue // the next startup reports it as damage
 			}
-			if aside, err := d.writeBack(f); err != nil {
+			aside, err := d.writeBack(f)
+			if err != nil {
 				failed = append(failed, f)
 				failure = cmp.Or(failure, err)
-			} else if aside != "" {
+				continue
+			}
+			delete(d.owed, f.Name)
+			if aside != "" {
 				setAside = append(setAside, aside)
 			}
 		}
@@ -205,7 +209,7 @@ func (d *Dir) WriteBackLostFiles(report func(lost []vfs.LostFile, remedy string)
 }
 
 func (d *Dir) reportWriteBack(lost []vfs.LostFile, setAside []string) error {
-	if len(lost) == 0 {
+	if len(lost) == 0 || d.IsTornDown() {
 		return nil
 	}
 	written := 0

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
@@ -177,6 +178,56 @@ func TestWriteBackOutlastsFailures(t *testing.T) {
 			}
 			if FindInterruptedWriteBack(vfs.OS, d.Path()) != nil {
 				t.Errorf("%s remains", WriteBackFile)
+			}
+		})
+	}
+}
+
+func TestStopSignalEndsWriteBack(t *testing.T) {
+	const other = "topics/orders-0/00000000000000000010.log"
+	remove := func(d *Dir) error { return os.Remove(d.Path(heldSegment)) }
+	removeAll := func(d *Dir) error { return os.RemoveAll(d.Path()) }
+	nothing := func(*Dir) error { return nil }
+	for name, c := range map[string]struct {
+		before, after func(d *Dir) error // the signal
+		isLate        bool               // the deletion has overtaken the handling of the signal
+		want          []string
+	}{
+		"deleted after": {before: nothing, after: remove, want: []string{other}},
+		"one deleted before, and one after": {
+			before: remove, after: func(d *Dir) error { return os.Remove(d.Path(other)) }, want: []string{heldSegment},
+		},
+		"replaced after": {before: nothing, want: []string{heldSegment, other}, after: func(d *Dir) error {
+			return errors.Join(remove(d), os.WriteFile(d.Path(heldSegment), []byte("old"), 0o644))
+		}},
+		"one deleted just before": {before: remove, after: nothing, isLate: true, want: []string{heldSegment, other}},
+		"all removed after":       {before: nothing, after: removeAll},
+		"all removed just before": {before: removeAll, after: nothing, isLate: true},
+		"all removed before":      {before: removeAll, after: nothing, want: []string{heldSegment, other}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d, _ := openWithSegment(t, nil)
+			must(t, vfs.WriteFile(vfs.OS, d.Path(other), heldContent))
+			signal := make(chan struct{})
+			d.watchStopSignal(signal)
+			must(t, c.before(d))
+			time.Sleep(signalLatency + 50*time.Millisecond)
+			close(signal)
+			if at := d.stop.files(); c.isLate {
+				at.hasOldLoss = false
+			}
+			must(t, c.after(d))
+			must(t, d.WriteBackLostFiles(func([]vfs.LostFile, string) {}))
+			got := slices.DeleteFunc([]string{heldSegment, other}, func(name string) bool {
+				content, _ := os.ReadFile(d.Path(name))
+				return !bytes.Equal(content, heldContent)
+			})
+			if !slices.Equal(got, c.want) {
+				t.Errorf("the intact segments are %q, want %q", got, c.want)
+			}
+			if _, err := os.Stat(d.Path()); c.want == nil && (err == nil || !d.IsTornDown()) {
+				t.Errorf("the node has not obeyed the removal of its directory: %v", err)
 			}
 		})
 	}

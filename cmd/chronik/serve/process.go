@@ -34,7 +34,7 @@ func runProcess(
 	reloads.use(cfg)
 	defer reloads.watch(machine, stop)()
 	status := &statusReporter{notify: systemd.Notify, log: slog.New(stderr.newHandler(cfg))}
-	n := newNode(machine, stderr, cfg, status, stop)
+	n := newNode(machine, stderr, cfg, status)
 	if systemd.IsListening() {
 		defer status.start(ctx)()
 	}
@@ -43,7 +43,7 @@ func runProcess(
 		return err
 	}
 	reloads.use(cfg)
-	n = newNode(machine, stderr, cfg, status, stop)
+	n = newNode(machine, stderr, cfg, status)
 	n.Restore = restore
 	vfs.SetLogger(slog.New(n.Log))
 	if limit := configureGC(); limit > 0 {
@@ -74,9 +74,7 @@ func announceAsKafka(n *embed.Node, w io.Writer) {
 }
 
 // newNode returns a node that reports its state to stderr and to systemd.
-func newNode(
-	machine host.Host, stderr *logOutput, cfg *config.Config, status *statusReporter, resetSignals func(),
-) *embed.Node {
+func newNode(machine host.Host, stderr *logOutput, cfg *config.Config, status *statusReporter) *embed.Node {
 	log := stderr.newHandler(cfg)
 	n := &embed.Node{
 		Config:  cfg,
@@ -103,7 +101,6 @@ func newNode(
 		},
 		IsRecoverable: isRecoverable,
 		OnProgress:    status.setProgress,
-		OnStopping:    resetSignals, // a second signal now kills the process immediately
 	}
 	status.follow(n.Describe)
 	return n

@@ -1,7 +1,7 @@
 // Package serve implements `chronik serve`, which runs a node as a process. It merges flags, environment and properties
 // files into a configuration, runs the node of package embed, and reports its state to systemd.
 //
-// SIGTERM stops the process with exit code 0, during startup as well as later.
+// SIGTERM stops the process with exit code 0, during startup as well as later. A second signal kills it.
 package serve
 
 import (
@@ -27,8 +27,9 @@ func Command(a *output.App) *cobra.Command {
 
 Without flags, the node listens on 127.0.0.1:9092 and stores its data in ./chronik-data. When it
 starts serving requests, it prints a "ready" line with its addresses to stderr, in plain text at
-every --log-level and --log-format. SIGTERM or SIGINT shuts it down gracefully, with exit code 0.
-SIGHUP applies chronik.log.level, and logs which other changed settings need a restart.
+every --log-level and --log-format. SIGTERM or SIGINT shuts it down gracefully, with exit code 0,
+and a second signal kills it. SIGHUP applies chronik.log.level, and logs which other changed settings
+need a restart.
 
 Settings come from these sources, in order of precedence:
   1.  Flags.
