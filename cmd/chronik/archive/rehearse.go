@@ -15,11 +15,13 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/broker/archive/restorer"
+	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/coordinator/coordlog"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
+	"chronik.dev/chronik/broker/storage/salvage"
 	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
@@ -196,47 +198,112 @@ func awaitRestore(ctx context.Context, a *output.App, node *broker.Broker) error
 func (r *rehearsalResult) readBack(ctx context.Context, a *output.App, node *broker.Broker, plan *restore.Plan) error {
 	bar, done := a.NewProgress(), int64(0)
 	defer bar.Clear()
+	// A leader skips the offsets that were used after the point when it is first looked up. All logs are looked up
+	// before any is read, so that these writes share their fsyncs.
+	logs := map[*restore.Partition]serving.LeaderLog{}
 	for _, t := range plan.Topics {
 		for _, p := range t.Partitions {
 			l, err := node.Log(t.Name, p.Index)
 			if err != nil {
 				return err
 			}
-			if ends := l.Offsets(); !t.Internal &&
-				(ends.Start != p.LocalStart || ends.End < p.End || l.LastStable() != ends.End) {
-				return fmt.Errorf("%s was restored with the offsets %d to %d and is stable up to %d, but the plan has "+
-					"%d to %d", p.Name(), ends.Start, ends.End, l.LastStable(), p.LocalStart, p.End)
-			}
-			var groups coordlog.Groups
-			err = readLog(ctx, l.Reader, func(h batch.Header, raw []byte) error {
-				done += int64(len(raw))
-				bar.Update(done, plan.Bytes+plan.HistoryBytes)
-				if t.Name == metadata.OffsetsTopic {
-					return groups.Apply(raw)
-				}
-				return batch.Records(raw, maxDecompressedBytes, func(record batch.Record) error {
-					if !t.Internal && !h.IsControl() && record.Offset >= p.LocalStart {
-						r.Records++
-					}
-					return nil
-				})
-			})
+			logs[p] = l
+		}
+	}
+	for _, t := range plan.Topics {
+		for _, p := range t.Partitions {
+			err := awaitCommit(ctx, node, logs[p])
 			if err == nil {
-				err = plan.ReadHistory(ctx, p, p.Start, func(b archive.Block) error {
-					done += int64(len(b.Batches))
+				err = r.readPartition(ctx, plan, t, p, logs[p], func(bytes int) {
+					done += int64(bytes)
 					bar.Update(done, plan.Bytes+plan.HistoryBytes)
-					return r.countRecords(b)
 				})
 			}
 			if err != nil {
 				return fmt.Errorf("read %s back: %w", p.Name(), err)
 			}
-			names := map[string]bool{}
-			for _, offset := range groups.Offsets(nil) {
-				names[offset.Group] = true
-			}
-			r.Groups += len(names) + len(groups.ShareGroups)
 		}
+	}
+	return nil
+}
+
+// awaitCommit waits until consumers can read a log up to its end.
+func awaitCommit(ctx context.Context, node *broker.Broker, l serving.LeaderLog) error {
+	changed := make(chan struct{}, 1)
+	l.Watch(changed)
+	defer l.Unwatch(changed)
+	for l.Err() == nil && l.HighWatermark() < l.LogEnd() {
+		select {
+		case <-changed:
+		case <-node.Failed():
+			return node.Err()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return l.Err()
+}
+
+// readPartition reads the log and the archived offsets of a partition. It calls count with the size of what it reads.
+func (r *rehearsalResult) readPartition(
+	ctx context.Context, plan *restore.Plan, t *restore.Topic, p *restore.Partition, l serving.LeaderLog,
+	count func(bytes int),
+) error {
+	var groups coordlog.Groups
+	got := restoredOffsets{start: l.LocalStart(), filledEnd: l.LogEnd(), stableEnd: l.LastStable(), end: l.LogEnd()}
+	err := readLog(ctx, l.Reader, func(h batch.Header, raw []byte) error {
+		count(len(raw))
+		if t.Name == metadata.OffsetsTopic {
+			return groups.Apply(raw)
+		}
+		got.addBatch(&h, l.Epoch)
+		return batch.Records(raw, maxDecompressedBytes, func(record batch.Record) error {
+			if !t.Internal && !h.IsControl() && record.Offset >= p.LocalStart {
+				r.Records++
+			}
+			return nil
+		})
+	})
+	if err == nil && !t.Internal {
+		err = got.check(p)
+	}
+	if err != nil {
+		return err
+	}
+	names := map[string]bool{}
+	for _, offset := range groups.Offsets(nil) {
+		names[offset.Group] = true
+	}
+	r.Groups += len(names) + len(groups.ShareGroups)
+	return plan.ReadHistory(ctx, p, p.Start, func(b archive.Block) error {
+		count(len(b.Batches))
+		return r.countRecords(b)
+	})
+}
+
+// restoredOffsets are the offsets of a restored log whose batches are all committed.
+type restoredOffsets struct {
+	start     int64
+	filledEnd int64 // the end of what the restore has written; the leader has skipped the offsets from here on
+	stableEnd int64
+	end       int64
+}
+
+// addBatch takes the next batch of the log into account. The skipped offsets must not hide that records are missing.
+func (o *restoredOffsets) addBatch(h *batch.Header, leaderEpoch int32) {
+	if salvage.IsReplacement(h) && h.LeaderEpoch == leaderEpoch && h.BaseOffset >= o.start {
+		o.filledEnd = min(o.filledEnd, h.BaseOffset)
+	}
+}
+
+// check compares the offsets with the plan. The restore may have added markers after the plan's end.
+func (o *restoredOffsets) check(p *restore.Partition) error {
+	switch {
+	case o.start != p.LocalStart || o.filledEnd < p.End:
+		return fmt.Errorf("it was restored from offset %d up to %d, but the plan has %d up to %d", o.start, o.filledEnd,
+			p.LocalStart, p.End)
+	case o.stableEnd != o.end:
+		return fmt.Errorf("the restore has left a transaction open at offset %d", o.stableEnd)
 	}
 	return nil
 }
