@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/recovering"
 	"chronik.dev/chronik/internal/advice"
 )
 
@@ -25,6 +26,7 @@ type Admin struct {
 	trash       *trash.Trash
 	deletions   *node.DeletionGate
 	budgets     *budget.Set
+	recovery    *recovering.Participant
 }
 
 // NewRequest is node.MetaClient.NewRequest.

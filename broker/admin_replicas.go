@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -82,12 +83,42 @@ func reassignmentError(r Reassignment, cause error) error {
 //
 // An unclean election is for a partition whose ISR has no live node. It elects the first live replica, and the records
 // that this replica lacks are lost. For a partition that has a leader, it lets blocked replicas proceed; see
-// BlockedReplicas.
+// BlockedReplicas. In both cases the leader skips the offsets that groups have consumed.
 func (a *Admin) ElectLeaders(ctx context.Context, list []ident.PartitionName, unclean bool) []error {
-	return a.elect(ctx, list, unclean, node.FindPartition)
+	if !unclean {
+		return a.elect(ctx, list, false, node.FindPartition)
+	}
+	if err := a.meta.AwaitCurrentMetadata(ctx); err != nil {
+		return slices.Repeat([]error{err}, len(list))
+	}
+	unprepared := a.prepareLoss(ctx, list)
+	find := func(image *metadata.Image, tp ident.PartitionName) (*metadata.Topic, *metadata.Partition, error) {
+		t, p, err := node.FindPartition(image, tp)
+		return t, p, cmp.Or(err, unprepared[tp])
+	}
+	return a.elect(ctx, list, true, find)
 }
 
-// ElectForRecovery runs unclean elections. Unlike a client, a recovery also names the partitions of hidden topics.
+// prepareLoss calls recovering.Participant.PrepareLoss for the partitions that exist. Its errors are retriable.
+func (a *Admin) prepareLoss(ctx context.Context, list []ident.PartitionName) map[ident.PartitionName]error {
+	image, names := a.meta.Image(), map[ident.TopicPartition]ident.PartitionName{}
+	var ids []ident.TopicPartition
+	for _, tp := range list {
+		if t, _, err := findStoredPartition(image, tp); err == nil {
+			id := ident.TopicPartition{TopicID: t.ID, Partition: tp.Partition}
+			names[id] = tp
+			ids = append(ids, id)
+		}
+	}
+	unprepared := map[ident.PartitionName]error{}
+	for id, err := range a.recovery.PrepareLoss(ctx, ids) {
+		unprepared[names[id]] = node.Errorf(kerr.RequestTimedOut, "%s: %v; try again", names[id], err)
+	}
+	return unprepared
+}
+
+// ElectForRecovery runs unclean elections. Unlike a client, a recovery also names the partitions of hidden topics,
+// and its plan has the offsets to skip.
 func (a *Admin) ElectForRecovery(ctx context.Context, list []ident.PartitionName) []error {
 	return a.elect(ctx, list, true, findStoredPartition)
 }

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
 	"chronik.dev/chronik/broker/mirror"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/recovering"
 	"chronik.dev/chronik/broker/sharing"
 )
 
@@ -32,6 +33,7 @@ type peerHandler struct {
 	backlogs    func(*peerpb.BacklogsRequest) *peerpb.BacklogsResponse
 	archiver    *archiver.Archiver // may be nil
 	mirror      *mirror.Mirror
+	recovery    *recovering.Participant
 }
 
 func (h *peerHandler) Step(from peer.Node, m *raftpb.Message) {
@@ -107,4 +109,11 @@ func (h *peerHandler) Archive(ctx context.Context, request []byte) ([]byte, erro
 // Mirror handles a call of another node's mirror.
 func (h *peerHandler) Mirror(ctx context.Context, request []byte) ([]byte, error) {
 	return h.mirror.Handle(ctx, request)
+}
+
+// GroupOffsets takes part in an unclean election that another node prepares.
+func (h *peerHandler) GroupOffsets(
+	ctx context.Context, r *peerpb.GroupOffsetsRequest,
+) (*peerpb.GroupOffsetsResponse, error) {
+	return h.recovery.HandleGroupOffsets(ctx, r)
 }

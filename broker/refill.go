@@ -78,6 +78,12 @@ func (b *Broker) skipArchive(
 		}
 	}
 	if apply {
+		unprepared := b.prepareLoss(ctx, list.Partitions)
+		for _, tp := range list.Partitions {
+			if err := unprepared[tp]; err != nil {
+				return skipped, err
+			}
+		}
 		skipped.Partitions, err = b.SkipArchive(ctx, list.Partitions)
 	}
 	return skipped, err

@@ -164,7 +164,7 @@ func (b *Broker) startRaft(ctx context.Context, bootstrap, join bool) error {
 	return b.guard.StartProbes(ctx, &peerHandler{
 		life: b.life, meta: meta, guard: b.guard, membership: b.membership, heartbeats: b.heartbeats,
 		replication: b.replication, txns: b.txns, backlogs: b.measureBacklogs, archiver: b.archiver,
-		mirror: b.mirror, shares: b.shares, deletions: b.deletions,
+		mirror: b.mirror, shares: b.shares, deletions: b.deletions, recovery: b.Participant,
 	})
 }
 

@@ -1,5 +1,6 @@
 // Package recovering is the part of a serving node that `chronik recover` uses. It describes the node's replicas to the
-// planner, does the node's share of a follow-up, and compares the served logs with what the plan has promised.
+// planner, does the node's share of a follow-up, and compares the served logs with what the plan has promised. For
+// an unclean election without a plan, it makes the replicas skip the offsets that groups have consumed.
 //
 // It decides nothing about a loss. Package clusterplan makes the plan, and calls this part through its Agent.
 package recovering

@@ -81,6 +81,13 @@ func (n *Network) Mirror(ctx context.Context, nodeID int32, request []byte) ([]b
 	return response.GetEncoded(), err
 }
 
+// GroupOffsets asks a node for the positions of the groups that it stores, or tells it of those of all groups.
+func (n *Network) GroupOffsets(
+	ctx context.Context, nodeID int32, r *peerpb.GroupOffsetsRequest,
+) (*peerpb.GroupOffsetsResponse, error) {
+	return callNode(ctx, n, "exchange the offsets of groups with", nodeID, peerpb.MembersClient.GroupOffsets, r)
+}
+
 // callNode makes one RPC to the node with the given node ID.
 func callNode[R, A any](
 	ctx context.Context, n *Network, what string, id int32,

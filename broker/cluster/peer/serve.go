@@ -40,6 +40,11 @@ type MirrorHandler interface {
 	Mirror(ctx context.Context, request []byte) (response []byte, err error)
 }
 
+// ElectionHandler is implemented by a Handler that takes part in unclean elections.
+type ElectionHandler interface {
+	GroupOffsets(ctx context.Context, r *peerpb.GroupOffsetsRequest) (*peerpb.GroupOffsetsResponse, error)
+}
+
 // MembershipHandler handles the RPCs of the controller quorum: proposals, joins, heartbeats and leaders.
 type MembershipHandler interface {
 	Propose(ctx context.Context, from Node, r *peerpb.ProposeRequest) (*peerpb.ProposeResponse, error)
@@ -326,6 +331,21 @@ func (m membersService) Mirror(ctx context.Context, r *peerpb.MirrorMessage) (*p
 	}
 	response, err := mirror.Mirror(ctx, r.GetEncoded())
 	return &peerpb.MirrorMessage{Encoded: response}, err
+}
+
+// GroupOffsets implements peerpb.MembersServer.
+func (m membersService) GroupOffsets(
+	ctx context.Context, r *peerpb.GroupOffsetsRequest,
+) (*peerpb.GroupOffsetsResponse, error) {
+	h, _, err := m.requireMember(ctx)
+	if err != nil {
+		return nil, err
+	}
+	elections, ok := h.Handler.(ElectionHandler)
+	if !ok {
+		return nil, status.Error(codes.Unimplemented, "this node has no groups")
+	}
+	return elections.GroupOffsets(ctx, r)
 }
 
 // Archive implements peerpb.MembersServer.

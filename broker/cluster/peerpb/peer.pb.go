@@ -2789,6 +2789,173 @@ func (x *MirrorMessage) GetEncoded() []byte {
 	return nil
 }
 
+// GroupOffsetsRequest prepares unclean elections.
+type GroupOffsetsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []*PartitionOffsets    `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	Skip          bool                   `protobuf:"varint,2,opt,name=skip,proto3" json:"skip,omitempty"` // the receiver's replicas are to skip to the given offsets if they lead; the response is then empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupOffsetsRequest) Reset() {
+	*x = GroupOffsetsRequest{}
+	mi := &file_peer_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupOffsetsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupOffsetsRequest) ProtoMessage() {}
+
+func (x *GroupOffsetsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupOffsetsRequest.ProtoReflect.Descriptor instead.
+func (*GroupOffsetsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *GroupOffsetsRequest) GetPartitions() []*PartitionOffsets {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *GroupOffsetsRequest) GetSkip() bool {
+	if x != nil {
+		return x.Skip
+	}
+	return false
+}
+
+// GroupOffsetsResponse has an entry for each partition of the request, in the same order.
+type GroupOffsetsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []*PartitionOffsets    `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupOffsetsResponse) Reset() {
+	*x = GroupOffsetsResponse{}
+	mi := &file_peer_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupOffsetsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupOffsetsResponse) ProtoMessage() {}
+
+func (x *GroupOffsetsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupOffsetsResponse.ProtoReflect.Descriptor instead.
+func (*GroupOffsetsResponse) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *GroupOffsetsResponse) GetPartitions() []*PartitionOffsets {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+// PartitionOffsets has the positions of consumer groups and share groups in a partition.
+type PartitionOffsets struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TopicId       []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"` // 16 bytes
+	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	Offsets       []int64                `protobuf:"varint,3,rep,packed,name=offsets,proto3" json:"offsets,omitempty"`
+	Served        bool                   `protobuf:"varint,4,opt,name=served,proto3" json:"served,omitempty"` // in a response: the responder leads the partition and serves it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartitionOffsets) Reset() {
+	*x = PartitionOffsets{}
+	mi := &file_peer_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionOffsets) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionOffsets) ProtoMessage() {}
+
+func (x *PartitionOffsets) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionOffsets.ProtoReflect.Descriptor instead.
+func (*PartitionOffsets) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *PartitionOffsets) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *PartitionOffsets) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PartitionOffsets) GetOffsets() []int64 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *PartitionOffsets) GetServed() bool {
+	if x != nil {
+		return x.Served
+	}
+	return false
+}
+
 var File_peer_proto protoreflect.FileDescriptor
 
 const file_peer_proto_rawDesc = "" +
@@ -3024,7 +3191,21 @@ const file_peer_proto_rawDesc = "" +
 	"\x0eArchiveMessage\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\fR\aencoded\")\n" +
 	"\rMirrorMessage\x12\x18\n" +
-	"\aencoded\x18\x01 \x01(\fR\aencoded*L\n" +
+	"\aencoded\x18\x01 \x01(\fR\aencoded\"l\n" +
+	"\x13GroupOffsetsRequest\x12A\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2!.chronik.peer.v1.PartitionOffsetsR\n" +
+	"partitions\x12\x12\n" +
+	"\x04skip\x18\x02 \x01(\bR\x04skip\"Y\n" +
+	"\x14GroupOffsetsResponse\x12A\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2!.chronik.peer.v1.PartitionOffsetsR\n" +
+	"partitions\"}\n" +
+	"\x10PartitionOffsets\x12\x19\n" +
+	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x18\n" +
+	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\x12\x16\n" +
+	"\x06served\x18\x04 \x01(\bR\x06served*L\n" +
 	"\aPurpose\x12\t\n" +
 	"\x05CALLS\x10\x00\x12\f\n" +
 	"\bMESSAGES\x10\x01\x12\f\n" +
@@ -3032,7 +3213,7 @@ const file_peer_proto_rawDesc = "" +
 	"\bREPLICAS\x10\x03\x12\f\n" +
 	"\bOPERATOR\x10\x042W\n" +
 	"\x04Peer\x12O\n" +
-	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\xef\x05\n" +
+	"\bIdentify\x12 .chronik.peer.v1.IdentifyRequest\x1a!.chronik.peer.v1.IdentifyResponse2\xcc\x06\n" +
 	"\aMembers\x12L\n" +
 	"\aPropose\x12\x1f.chronik.peer.v1.ProposeRequest\x1a .chronik.peer.v1.ProposeResponse\x12C\n" +
 	"\x04Join\x12\x1c.chronik.peer.v1.JoinRequest\x1a\x1d.chronik.peer.v1.JoinResponse\x12C\n" +
@@ -3043,7 +3224,8 @@ const file_peer_proto_rawDesc = "" +
 	"\aLeaders\x12\x1f.chronik.peer.v1.LeadersRequest\x1a .chronik.peer.v1.LeadersResponse\x12F\n" +
 	"\x05Share\x12\x1d.chronik.peer.v1.ShareRequest\x1a\x1e.chronik.peer.v1.ShareResponse\x12K\n" +
 	"\aArchive\x12\x1f.chronik.peer.v1.ArchiveMessage\x1a\x1f.chronik.peer.v1.ArchiveMessage\x12H\n" +
-	"\x06Mirror\x12\x1e.chronik.peer.v1.MirrorMessage\x1a\x1e.chronik.peer.v1.MirrorMessageB+Z)chronik.dev/chronik/broker/cluster/peerpbb\x06proto3"
+	"\x06Mirror\x12\x1e.chronik.peer.v1.MirrorMessage\x1a\x1e.chronik.peer.v1.MirrorMessage\x12[\n" +
+	"\fGroupOffsets\x12$.chronik.peer.v1.GroupOffsetsRequest\x1a%.chronik.peer.v1.GroupOffsetsResponseB+Z)chronik.dev/chronik/broker/cluster/peerpbb\x06proto3"
 
 var (
 	file_peer_proto_rawDescOnce sync.Once
@@ -3058,50 +3240,53 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_peer_proto_goTypes = []any{
-	(Purpose)(0),               // 0: chronik.peer.v1.Purpose
-	(*IdentifyRequest)(nil),    // 1: chronik.peer.v1.IdentifyRequest
-	(*IdentifyResponse)(nil),   // 2: chronik.peer.v1.IdentifyResponse
-	(*ClusterSummary)(nil),     // 3: chronik.peer.v1.ClusterSummary
-	(*Node)(nil),               // 4: chronik.peer.v1.Node
-	(*Recovery)(nil),           // 5: chronik.peer.v1.Recovery
-	(*Hello)(nil),              // 6: chronik.peer.v1.Hello
-	(*Welcome)(nil),            // 7: chronik.peer.v1.Welcome
-	(*SnapshotHead)(nil),       // 8: chronik.peer.v1.SnapshotHead
-	(*SnapshotReceipt)(nil),    // 9: chronik.peer.v1.SnapshotReceipt
-	(*ProposeRequest)(nil),     // 10: chronik.peer.v1.ProposeRequest
-	(*Precondition)(nil),       // 11: chronik.peer.v1.Precondition
-	(*ProposeResponse)(nil),    // 12: chronik.peer.v1.ProposeResponse
-	(*JoinRequest)(nil),        // 13: chronik.peer.v1.JoinRequest
-	(*JoinResponse)(nil),       // 14: chronik.peer.v1.JoinResponse
-	(*BeatRequest)(nil),        // 15: chronik.peer.v1.BeatRequest
-	(*Speed)(nil),              // 16: chronik.peer.v1.Speed
-	(*Latency)(nil),            // 17: chronik.peer.v1.Latency
-	(*Stall)(nil),              // 18: chronik.peer.v1.Stall
-	(*PeerLatency)(nil),        // 19: chronik.peer.v1.PeerLatency
-	(*Unserved)(nil),           // 20: chronik.peer.v1.Unserved
-	(*ComparisonRequest)(nil),  // 21: chronik.peer.v1.ComparisonRequest
-	(*ComparisonResponse)(nil), // 22: chronik.peer.v1.ComparisonResponse
-	(*Stop)(nil),               // 23: chronik.peer.v1.Stop
-	(*BeatResponse)(nil),       // 24: chronik.peer.v1.BeatResponse
-	(*TopicPartitions)(nil),    // 25: chronik.peer.v1.TopicPartitions
-	(*EnlistRequest)(nil),      // 26: chronik.peer.v1.EnlistRequest
-	(*EnlistResponse)(nil),     // 27: chronik.peer.v1.EnlistResponse
-	(*MarkRequest)(nil),        // 28: chronik.peer.v1.MarkRequest
-	(*Mark)(nil),               // 29: chronik.peer.v1.Mark
-	(*MarkResponse)(nil),       // 30: chronik.peer.v1.MarkResponse
-	(*BacklogsRequest)(nil),    // 31: chronik.peer.v1.BacklogsRequest
-	(*LeadersRequest)(nil),     // 32: chronik.peer.v1.LeadersRequest
-	(*LeadersResponse)(nil),    // 33: chronik.peer.v1.LeadersResponse
-	(*TopicLeaders)(nil),       // 34: chronik.peer.v1.TopicLeaders
-	(*Position)(nil),           // 35: chronik.peer.v1.Position
-	(*BacklogsResponse)(nil),   // 36: chronik.peer.v1.BacklogsResponse
-	(*Backlog)(nil),            // 37: chronik.peer.v1.Backlog
-	(*ShareRequest)(nil),       // 38: chronik.peer.v1.ShareRequest
-	(*ShareResponse)(nil),      // 39: chronik.peer.v1.ShareResponse
-	(*ArchiveMessage)(nil),     // 40: chronik.peer.v1.ArchiveMessage
-	(*MirrorMessage)(nil),      // 41: chronik.peer.v1.MirrorMessage
+	(Purpose)(0),                 // 0: chronik.peer.v1.Purpose
+	(*IdentifyRequest)(nil),      // 1: chronik.peer.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),     // 2: chronik.peer.v1.IdentifyResponse
+	(*ClusterSummary)(nil),       // 3: chronik.peer.v1.ClusterSummary
+	(*Node)(nil),                 // 4: chronik.peer.v1.Node
+	(*Recovery)(nil),             // 5: chronik.peer.v1.Recovery
+	(*Hello)(nil),                // 6: chronik.peer.v1.Hello
+	(*Welcome)(nil),              // 7: chronik.peer.v1.Welcome
+	(*SnapshotHead)(nil),         // 8: chronik.peer.v1.SnapshotHead
+	(*SnapshotReceipt)(nil),      // 9: chronik.peer.v1.SnapshotReceipt
+	(*ProposeRequest)(nil),       // 10: chronik.peer.v1.ProposeRequest
+	(*Precondition)(nil),         // 11: chronik.peer.v1.Precondition
+	(*ProposeResponse)(nil),      // 12: chronik.peer.v1.ProposeResponse
+	(*JoinRequest)(nil),          // 13: chronik.peer.v1.JoinRequest
+	(*JoinResponse)(nil),         // 14: chronik.peer.v1.JoinResponse
+	(*BeatRequest)(nil),          // 15: chronik.peer.v1.BeatRequest
+	(*Speed)(nil),                // 16: chronik.peer.v1.Speed
+	(*Latency)(nil),              // 17: chronik.peer.v1.Latency
+	(*Stall)(nil),                // 18: chronik.peer.v1.Stall
+	(*PeerLatency)(nil),          // 19: chronik.peer.v1.PeerLatency
+	(*Unserved)(nil),             // 20: chronik.peer.v1.Unserved
+	(*ComparisonRequest)(nil),    // 21: chronik.peer.v1.ComparisonRequest
+	(*ComparisonResponse)(nil),   // 22: chronik.peer.v1.ComparisonResponse
+	(*Stop)(nil),                 // 23: chronik.peer.v1.Stop
+	(*BeatResponse)(nil),         // 24: chronik.peer.v1.BeatResponse
+	(*TopicPartitions)(nil),      // 25: chronik.peer.v1.TopicPartitions
+	(*EnlistRequest)(nil),        // 26: chronik.peer.v1.EnlistRequest
+	(*EnlistResponse)(nil),       // 27: chronik.peer.v1.EnlistResponse
+	(*MarkRequest)(nil),          // 28: chronik.peer.v1.MarkRequest
+	(*Mark)(nil),                 // 29: chronik.peer.v1.Mark
+	(*MarkResponse)(nil),         // 30: chronik.peer.v1.MarkResponse
+	(*BacklogsRequest)(nil),      // 31: chronik.peer.v1.BacklogsRequest
+	(*LeadersRequest)(nil),       // 32: chronik.peer.v1.LeadersRequest
+	(*LeadersResponse)(nil),      // 33: chronik.peer.v1.LeadersResponse
+	(*TopicLeaders)(nil),         // 34: chronik.peer.v1.TopicLeaders
+	(*Position)(nil),             // 35: chronik.peer.v1.Position
+	(*BacklogsResponse)(nil),     // 36: chronik.peer.v1.BacklogsResponse
+	(*Backlog)(nil),              // 37: chronik.peer.v1.Backlog
+	(*ShareRequest)(nil),         // 38: chronik.peer.v1.ShareRequest
+	(*ShareResponse)(nil),        // 39: chronik.peer.v1.ShareResponse
+	(*ArchiveMessage)(nil),       // 40: chronik.peer.v1.ArchiveMessage
+	(*MirrorMessage)(nil),        // 41: chronik.peer.v1.MirrorMessage
+	(*GroupOffsetsRequest)(nil),  // 42: chronik.peer.v1.GroupOffsetsRequest
+	(*GroupOffsetsResponse)(nil), // 43: chronik.peer.v1.GroupOffsetsResponse
+	(*PartitionOffsets)(nil),     // 44: chronik.peer.v1.PartitionOffsets
 }
 var file_peer_proto_depIdxs = []int32{
 	3,  // 0: chronik.peer.v1.IdentifyResponse.cluster:type_name -> chronik.peer.v1.ClusterSummary
@@ -3127,33 +3312,37 @@ var file_peer_proto_depIdxs = []int32{
 	35, // 20: chronik.peer.v1.BacklogsRequest.positions:type_name -> chronik.peer.v1.Position
 	34, // 21: chronik.peer.v1.LeadersResponse.topics:type_name -> chronik.peer.v1.TopicLeaders
 	37, // 22: chronik.peer.v1.BacklogsResponse.backlogs:type_name -> chronik.peer.v1.Backlog
-	1,  // 23: chronik.peer.v1.Peer.Identify:input_type -> chronik.peer.v1.IdentifyRequest
-	10, // 24: chronik.peer.v1.Members.Propose:input_type -> chronik.peer.v1.ProposeRequest
-	13, // 25: chronik.peer.v1.Members.Join:input_type -> chronik.peer.v1.JoinRequest
-	15, // 26: chronik.peer.v1.Members.Beat:input_type -> chronik.peer.v1.BeatRequest
-	26, // 27: chronik.peer.v1.Members.Enlist:input_type -> chronik.peer.v1.EnlistRequest
-	28, // 28: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
-	31, // 29: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
-	32, // 30: chronik.peer.v1.Members.Leaders:input_type -> chronik.peer.v1.LeadersRequest
-	38, // 31: chronik.peer.v1.Members.Share:input_type -> chronik.peer.v1.ShareRequest
-	40, // 32: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
-	41, // 33: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
-	2,  // 34: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
-	12, // 35: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
-	14, // 36: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
-	24, // 37: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
-	27, // 38: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
-	30, // 39: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
-	36, // 40: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
-	33, // 41: chronik.peer.v1.Members.Leaders:output_type -> chronik.peer.v1.LeadersResponse
-	39, // 42: chronik.peer.v1.Members.Share:output_type -> chronik.peer.v1.ShareResponse
-	40, // 43: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
-	41, // 44: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
-	34, // [34:45] is the sub-list for method output_type
-	23, // [23:34] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	44, // 23: chronik.peer.v1.GroupOffsetsRequest.partitions:type_name -> chronik.peer.v1.PartitionOffsets
+	44, // 24: chronik.peer.v1.GroupOffsetsResponse.partitions:type_name -> chronik.peer.v1.PartitionOffsets
+	1,  // 25: chronik.peer.v1.Peer.Identify:input_type -> chronik.peer.v1.IdentifyRequest
+	10, // 26: chronik.peer.v1.Members.Propose:input_type -> chronik.peer.v1.ProposeRequest
+	13, // 27: chronik.peer.v1.Members.Join:input_type -> chronik.peer.v1.JoinRequest
+	15, // 28: chronik.peer.v1.Members.Beat:input_type -> chronik.peer.v1.BeatRequest
+	26, // 29: chronik.peer.v1.Members.Enlist:input_type -> chronik.peer.v1.EnlistRequest
+	28, // 30: chronik.peer.v1.Members.Mark:input_type -> chronik.peer.v1.MarkRequest
+	31, // 31: chronik.peer.v1.Members.Backlogs:input_type -> chronik.peer.v1.BacklogsRequest
+	32, // 32: chronik.peer.v1.Members.Leaders:input_type -> chronik.peer.v1.LeadersRequest
+	38, // 33: chronik.peer.v1.Members.Share:input_type -> chronik.peer.v1.ShareRequest
+	40, // 34: chronik.peer.v1.Members.Archive:input_type -> chronik.peer.v1.ArchiveMessage
+	41, // 35: chronik.peer.v1.Members.Mirror:input_type -> chronik.peer.v1.MirrorMessage
+	42, // 36: chronik.peer.v1.Members.GroupOffsets:input_type -> chronik.peer.v1.GroupOffsetsRequest
+	2,  // 37: chronik.peer.v1.Peer.Identify:output_type -> chronik.peer.v1.IdentifyResponse
+	12, // 38: chronik.peer.v1.Members.Propose:output_type -> chronik.peer.v1.ProposeResponse
+	14, // 39: chronik.peer.v1.Members.Join:output_type -> chronik.peer.v1.JoinResponse
+	24, // 40: chronik.peer.v1.Members.Beat:output_type -> chronik.peer.v1.BeatResponse
+	27, // 41: chronik.peer.v1.Members.Enlist:output_type -> chronik.peer.v1.EnlistResponse
+	30, // 42: chronik.peer.v1.Members.Mark:output_type -> chronik.peer.v1.MarkResponse
+	36, // 43: chronik.peer.v1.Members.Backlogs:output_type -> chronik.peer.v1.BacklogsResponse
+	33, // 44: chronik.peer.v1.Members.Leaders:output_type -> chronik.peer.v1.LeadersResponse
+	39, // 45: chronik.peer.v1.Members.Share:output_type -> chronik.peer.v1.ShareResponse
+	40, // 46: chronik.peer.v1.Members.Archive:output_type -> chronik.peer.v1.ArchiveMessage
+	41, // 47: chronik.peer.v1.Members.Mirror:output_type -> chronik.peer.v1.MirrorMessage
+	43, // 48: chronik.peer.v1.Members.GroupOffsets:output_type -> chronik.peer.v1.GroupOffsetsResponse
+	37, // [37:49] is the sub-list for method output_type
+	25, // [25:37] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -3168,7 +3357,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

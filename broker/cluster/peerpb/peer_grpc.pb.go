@@ -134,16 +134,17 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Members_Propose_FullMethodName  = "/chronik.peer.v1.Members/Propose"
-	Members_Join_FullMethodName     = "/chronik.peer.v1.Members/Join"
-	Members_Beat_FullMethodName     = "/chronik.peer.v1.Members/Beat"
-	Members_Enlist_FullMethodName   = "/chronik.peer.v1.Members/Enlist"
-	Members_Mark_FullMethodName     = "/chronik.peer.v1.Members/Mark"
-	Members_Backlogs_FullMethodName = "/chronik.peer.v1.Members/Backlogs"
-	Members_Leaders_FullMethodName  = "/chronik.peer.v1.Members/Leaders"
-	Members_Share_FullMethodName    = "/chronik.peer.v1.Members/Share"
-	Members_Archive_FullMethodName  = "/chronik.peer.v1.Members/Archive"
-	Members_Mirror_FullMethodName   = "/chronik.peer.v1.Members/Mirror"
+	Members_Propose_FullMethodName      = "/chronik.peer.v1.Members/Propose"
+	Members_Join_FullMethodName         = "/chronik.peer.v1.Members/Join"
+	Members_Beat_FullMethodName         = "/chronik.peer.v1.Members/Beat"
+	Members_Enlist_FullMethodName       = "/chronik.peer.v1.Members/Enlist"
+	Members_Mark_FullMethodName         = "/chronik.peer.v1.Members/Mark"
+	Members_Backlogs_FullMethodName     = "/chronik.peer.v1.Members/Backlogs"
+	Members_Leaders_FullMethodName      = "/chronik.peer.v1.Members/Leaders"
+	Members_Share_FullMethodName        = "/chronik.peer.v1.Members/Share"
+	Members_Archive_FullMethodName      = "/chronik.peer.v1.Members/Archive"
+	Members_Mirror_FullMethodName       = "/chronik.peer.v1.Members/Mirror"
+	Members_GroupOffsets_FullMethodName = "/chronik.peer.v1.Members/GroupOffsets"
 )
 
 // MembersClient is the client API for Members service.
@@ -172,6 +173,8 @@ type MembersClient interface {
 	Archive(ctx context.Context, in *ArchiveMessage, opts ...grpc.CallOption) (*ArchiveMessage, error)
 	// Mirror asks a node about its part of the link to another cluster.
 	Mirror(ctx context.Context, in *MirrorMessage, opts ...grpc.CallOption) (*MirrorMessage, error)
+	// GroupOffsets asks for the positions of the groups that the receiver stores, or tells it of those of all groups.
+	GroupOffsets(ctx context.Context, in *GroupOffsetsRequest, opts ...grpc.CallOption) (*GroupOffsetsResponse, error)
 }
 
 type membersClient struct {
@@ -282,6 +285,16 @@ func (c *membersClient) Mirror(ctx context.Context, in *MirrorMessage, opts ...g
 	return out, nil
 }
 
+func (c *membersClient) GroupOffsets(ctx context.Context, in *GroupOffsetsRequest, opts ...grpc.CallOption) (*GroupOffsetsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GroupOffsetsResponse)
+	err := c.cc.Invoke(ctx, Members_GroupOffsets_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MembersServer is the server API for Members service.
 // All implementations must embed UnimplementedMembersServer
 // for forward compatibility.
@@ -308,6 +321,8 @@ type MembersServer interface {
 	Archive(context.Context, *ArchiveMessage) (*ArchiveMessage, error)
 	// Mirror asks a node about its part of the link to another cluster.
 	Mirror(context.Context, *MirrorMessage) (*MirrorMessage, error)
+	// GroupOffsets asks for the positions of the groups that the receiver stores, or tells it of those of all groups.
+	GroupOffsets(context.Context, *GroupOffsetsRequest) (*GroupOffsetsResponse, error)
 	mustEmbedUnimplementedMembersServer()
 }
 
@@ -347,6 +362,9 @@ func (UnimplementedMembersServer) Archive(context.Context, *ArchiveMessage) (*Ar
 }
 func (UnimplementedMembersServer) Mirror(context.Context, *MirrorMessage) (*MirrorMessage, error) {
 	return nil, status.Error(codes.Unimplemented, "method Mirror not implemented")
+}
+func (UnimplementedMembersServer) GroupOffsets(context.Context, *GroupOffsetsRequest) (*GroupOffsetsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GroupOffsets not implemented")
 }
 func (UnimplementedMembersServer) mustEmbedUnimplementedMembersServer() {}
 func (UnimplementedMembersServer) testEmbeddedByValue()                 {}
@@ -549,6 +567,24 @@ func _Members_Mirror_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Members_GroupOffsets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GroupOffsetsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembersServer).GroupOffsets(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Members_GroupOffsets_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembersServer).GroupOffsets(ctx, req.(*GroupOffsetsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Members_ServiceDesc is the grpc.ServiceDesc for Members service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -595,6 +631,10 @@ var Members_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Mirror",
 			Handler:    _Members_Mirror_Handler,
+		},
+		{
+			MethodName: "GroupOffsets",
+			Handler:    _Members_GroupOffsets_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

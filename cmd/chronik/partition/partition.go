@@ -61,8 +61,8 @@ replica, unless the obstacle is missing-marker or failing. A replica that trunca
 copy of them in its evidence/ directory.
 
 An unclean election shows what will be lost and asks for confirmation; without a terminal, pass
---yes. On chronik, it is refused if a group has consumed records that would be lost; use
-'chronik recover', which skips their offsets.`,
+--yes. On chronik, the new leader skips the offsets that groups have consumed, so that they
+receive every new record.`,
 		Example: `  chronik partition elect
   chronik partition elect orders-0
   chronik partition elect orders-0 --unclean`,
@@ -152,9 +152,7 @@ func (o *uncleanOptions) elect(a *output.App, s *session.Session, set kadm.Topic
 	if err != nil {
 		return err
 	}
-	if err := o.reviewLoss(a, s, &state.meta, kafkatext.SortedNames(set)); err != nil {
-		return err
-	}
+	o.printLoss(a, s, kafkatext.SortedNames(set))
 	names := slices.Sorted(maps.Keys(set))
 	output.WriteLines(a.Err, dataloss.Preview(s, operation.Trim, names...).Summary())
 	if o.dryRun {

@@ -1,12 +1,14 @@
 package scenarios
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/internal/exit"
 )
 
 // checkGroupGetsNewRecords checks that billing, which has consumed all of orders, receives each new record.
@@ -56,8 +58,15 @@ func TestRecoverKeepsPartitionThatOnlyGroupKnows(t *testing.T) {
 
 func TestElectionDoesNotReuseOffsetsOfGroup(t *testing.T) {
 	t.Parallel()
-	// The address is that of the node which the test stops.
-	for name, flags := range map[string]string{"admin endpoint": "", "Kafka listener": " --admin 127.1.0.1:9644"} {
+	command := func(in *incident) { in.MustRun("partition elect pair-0 --unclean --yes") }
+	kafkaClient := func(in *incident) {
+		client := in.Client()
+		defer client.Close()
+		results, err := kadm.NewClient(client).ElectLeaders(in.w.Context(), kadm.ElectLiveReplica,
+			kadm.TopicsSet{"pair": {0: {}}})
+		in.w.Must(errors.Join(err, results["pair"][0].Err))
+	}
+	for name, elect := range map[string]func(*incident){"command": command, "Kafka client": kafkaClient} {
 		t.Run(name, func(t *testing.T) {
 			runIncident(t, func(in *incident) {
 				in.createPair()
@@ -65,21 +74,22 @@ func TestElectionDoesNotReuseOffsetsOfGroup(t *testing.T) {
 				in.node(2).Stop()
 				in.MustRun("produce pair a1 a2 a3")
 				in.expectValues("pair --group readers --from start", "base a1 a2 a3")
-				if flags != "" {
-					// A commit without a leader epoch hides the truncation from the consumer.
-					in.MustRun("group reset-offsets readers --topic pair --to 3 --apply")
-					in.MustRun("group reset-offsets readers --topic pair --to 4 --apply")
-				}
+				// A commit without a leader epoch hides the truncation from the consumer.
+				in.MustRun("group reset-offsets readers --topic pair --to 3 --apply")
+				in.MustRun("group reset-offsets readers --topic pair --to 4 --apply")
+				// No log can have reached this position, so it must not count.
+				client := in.Client()
+				defer client.Close()
+				var absurd kadm.Offsets
+				absurd.AddOffset("pair", 0, 1<<40, -1)
+				in.w.Must(kadm.NewClient(client).CommitAllOffsets(in.w.Context(), "dreamers", absurd))
 				in.node(1).Stop()
 				in.node(2).Start()
 				time.Sleep(30 * time.Second)
-				if r := in.Run("partition elect pair-0 --unclean --yes" + flags); r.Code == exit.Refused {
-					in.w.Must(checkContains(r.Stderr, "readers has reached offset 4 of pair-0", "chronik recover"))
-					in.w.Must(checkContains(in.Run("recover").Stdout, "--lost 1"))
-					in.recover(" --lost 1")
-				}
+				elect(in)
 				in.MustRun("produce pair b1 b2 b3 b4")
 				in.expectValues("pair --group readers", "b1 b2 b3 b4")
+				in.expectValues("pair --from start --format %o,", "0,4,5,6,7,")
 			})
 		})
 	}
