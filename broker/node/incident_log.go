@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/partition"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 // IncidentLog writes the node's incidents to incidents.jsonl and to the logger.
@@ -103,17 +104,21 @@ func (l *IncidentLog) ReportAcceptedLoss(t *metadata.Topic, index int32, first, 
 
 // SaveTornRaftTail copies the torn tail of the Raft log to evidence/ before it is truncated, and records an incident.
 func (l *IncidentLog) SaveTornRaftTail(d inspector.Damage) error {
-	// An error is returned to the caller, so that the tail is not truncated without a copy and a record of it.
+	// The tail was never acknowledged, so the node starts even if the disk has no space for the copy or the incident.
 	name := fmt.Sprintf("raft-%s-%d", filepath.Base(d.File), d.Offset)
 	saved, err := datadir.SaveEvidenceRange(l.FS, l.Dir.Path(), name, d.File, d.Offset, d.Length)
 	if err != nil {
-		return err
+		l.Logger.Warn("the startup keeps no copy of the torn tail of the Raft log", "error", err)
 	}
 	_, err = l.Dir.Report(datadir.Incident{
 		Class: datadir.Torn, File: filepath.Join(datadir.RaftDir, filepath.Base(d.File)),
 		Offset: d.Offset, Length: d.Length, FirstLSN: d.FirstLSN, LastLSN: d.LastLSN, Reason: d.Reason, Evidence: saved,
 		Message: "the torn tail of the Raft log was truncated: " + d.Evidence, Next: l.DoctorCommand(),
 	})
+	if vfs.IsResourceExhausted(err) {
+		l.LogWriteFailure(err)
+		return nil
+	}
 	return err
 }
 

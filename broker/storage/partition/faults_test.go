@@ -294,8 +294,8 @@ func TestTornBlockIsRestored(t *testing.T) {
 	for _, f := range rp.Findings() {
 		codes = append(codes, f.Code)
 	}
-	if !slices.Equal(codes, []finding.Code{finding.BlockRestored, finding.Rewritten}) {
-		t.Fatalf("the replay has the findings %v, want %v and %v", codes, finding.BlockRestored, finding.Rewritten)
+	if !slices.Equal(codes, []finding.Code{finding.BlockRestored}) {
+		t.Fatalf("the replay has the findings %v, want only %v", codes, finding.BlockRestored)
 	}
 }
 

@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -23,18 +24,20 @@ const windowSize = 64 << 10
 const differsFromWAL = "the bytes differ from the WAL, which has a complete copy"
 
 // cursor is the write position in the active segment during replay. It compares the file with the batches from the WAL,
-// and starts writing at the first difference.
+// and writes those that differ.
 type cursor struct {
-	r         *Replay
-	opened    bool
-	file      vfs.File // opened for reading; nil if the file is missing
-	pos       int64    // logical size of the segment, including pending
-	fileSize  int64    // actual size of the file
-	bulkEnd   int64    // up to here the file has bulk-written batches that the WAL lacks
-	writing   bool     // a difference has been found
-	truncated bool     // the file was longer than the log and has been truncated
-	seg       *segment.Segment
-	pending   []byte // batches not yet compared or written
+	r          *Replay
+	opened     bool
+	file       vfs.File // opened for reading; nil if the file is missing
+	pos        int64    // logical size of the segment, including pending
+	fileSize   int64    // actual size of the file
+	bulkEnd    int64    // up to here the file has bulk-written batches that the WAL lacks
+	dataEnd    int64    // from here on the file has only zeros; 0 until the first difference
+	writing    bool     // the rest of the file has been removed
+	hasFinding bool     // a rewrite in place has been reported
+	truncated  bool     // the file was longer than the log and has been truncated
+	seg        *segment.Segment
+	pending    []byte // batches not yet compared or written
 }
 
 func (c *cursor) base() int64 { return c.r.st.Segments[len(c.r.st.Segments)-1].Base }
@@ -151,13 +154,7 @@ func (c *cursor) flush() error {
 			c.pending = c.pending[:0]
 			return nil
 		}
-		// If bulk-written batches follow, the file is their only copy, because they bypassed the WAL. Only the pending
-		// bytes are then overwritten, and the file is not truncated.
-		if c.flushedPos() < c.bulkEnd {
-			c.r.addFinding(finding.Finding{Code: finding.Rewritten, File: c.path(), Offset: c.flushedPos() + matched,
-				Length:      int64(len(c.pending)) - matched,
-				FirstOffset: new(c.r.st.End), Evidence: differsFromWAL})
-		} else if err := c.switchToWriting(matched); err != nil {
+		if err := c.prepareRewrite(matched); err != nil {
 			return err
 		}
 	}
@@ -168,6 +165,73 @@ func (c *cursor) flush() error {
 	c.r.sums.Add(segment.Log, c.base(), c.flushedPos(), c.pending)
 	c.pending = c.pending[:0]
 	return c.wrapError(err)
+}
+
+// prepareRewrite makes way for the pending batches, of whose bytes the file has the first matched.
+func (c *cursor) prepareRewrite(matched int64) error {
+	from, end := c.flushedPos(), c.pos
+	if c.fileSize <= from {
+		return c.switchToWriting(matched, true)
+	}
+	if c.dataEnd == 0 {
+		c.dataEnd, _ = segment.FindUnfinishedFlush(c.file, from, c.fileSize)
+	}
+	have := make([]byte, min(end, c.fileSize)-from)
+	if _, err := c.file.ReadAt(have, from); err != nil {
+		return c.r.readError(c.path(), from, err)
+	}
+	difference := classifyDifference(have, c.pending)
+	rewritten := finding.Finding{
+		Code: finding.Rewritten, File: c.path(), Offset: from + matched, Length: end - from - matched,
+		FirstOffset: new(c.r.st.End), Evidence: differsFromWAL,
+	}
+	switch {
+	case from < c.bulkEnd:
+		// Bulk-written batches follow. They have bypassed the WAL, so the file is their only copy.
+		c.r.addFinding(rewritten)
+	case difference == otherBatches:
+		return c.switchToWriting(matched, false)
+	case difference == unwrittenBytes && c.dataEnd <= end:
+		return c.switchToWriting(matched, true)
+	case !c.hasFinding:
+		// The rest of the file is still compared, so that nothing is copied to evidence/ that the WAL has.
+		c.hasFinding = true
+		c.r.addFinding(rewritten)
+	}
+	return nil
+}
+
+// difference says how a part of a file differs from the batches that belong there.
+type difference int
+
+const (
+	unwrittenBytes difference = iota // it has zeros instead, as after a power failure
+	changedRecords                   // it has the same batches, with wrong bytes in their records
+	otherBatches                     // it may have records that the WAL lacks
+)
+
+// classifyDifference compares a part of a file with the batches that belong there. have may be shorter than want.
+func classifyDifference(have, want []byte) difference {
+	hasOtherByte := func(from, to int) bool {
+		for i := from; i < min(to, len(have)); i++ {
+			if have[i] != want[i] && have[i] != 0 {
+				return true
+			}
+		}
+		return false
+	}
+	if !hasOtherByte(0, len(want)) {
+		return unwrittenBytes
+	}
+	for at := 0; at < len(have); {
+		// Only a header that is complete and equal, with its offsets and its CRC, identifies the batch.
+		h, err := batch.Parse(want[at:])
+		if err != nil || (hasOtherByte(at, at+h.Size()) && !bytes.HasPrefix(have[at:], want[at:at+batch.HeaderSize])) {
+			return otherBatches
+		}
+		at += h.Size()
+	}
+	return changedRecords
 }
 
 // compare returns the length of the prefix of want that the file has at flushedPos. If all bytes match, they become
@@ -189,8 +253,9 @@ func (c *cursor) compare(want []byte) (matched int64, err error) {
 }
 
 // switchToWriting keeps the pending batches that the file already has, saves the rest of the file as evidence and
-// truncates it. matched is the number of pending bytes that the file has.
-func (c *cursor) switchToWriting(matched int64) error {
+// truncates it. matched is the number of pending bytes that the file has. isInWAL means that the rest has no byte that
+// the WAL lacks, as after an interrupted write, so that nothing is worth saving.
+func (c *cursor) switchToWriting(matched int64, isInWAL bool) error {
 	// The file is truncated at a batch boundary, so a batch that matches only in part is written again in full.
 	keptSize := 0
 	for keptSize < len(c.pending) {
@@ -213,12 +278,7 @@ func (c *cursor) switchToWriting(matched int64) error {
 	if c.fileSize <= c.flushedPos() {
 		return nil
 	}
-	// If the file is just a prefix of what the WAL has, a write was interrupted and there is nothing worth saving.
-	used := c.usedSize()
-	if zeros, found := segment.FindUnfinishedFlush(c.file, c.flushedPos(), c.fileSize); found {
-		used = zeros
-	}
-	return c.truncateTail(finding.Rewritten, used-c.flushedPos() <= matched-int64(keptSize), differsFromWAL)
+	return c.truncateTail(finding.Rewritten, isInWAL, differsFromWAL)
 }
 
 // truncateTail truncates the file at flushedPos. It first saves the removed bytes in evidence/ and records a finding,

@@ -39,7 +39,8 @@ type ReplayOptions struct {
 	// OnBatch is called, in order, for every batch that the log gained after the checkpoint. raw is valid only during
 	// the call. An error ends the replay. OnBatch may be nil.
 	OnBatch func(h *batch.Header, raw []byte) error
-	// Save copies a range of a file durably to evidence/ and returns the path of the copy.
+	// Save copies a range of a file durably to evidence/ and returns the path of the copy, or "" if the range may
+	// be dropped without one.
 	Save func(name, file string, offset, length int64) (string, error)
 }
 
@@ -53,8 +54,9 @@ type Truncation struct {
 // Replay rebuilds one partition at startup from its checkpointed State, its files and its WAL frames, which are applied
 // in LSN order.
 //
-// The bytes after the checkpointed size are compared with the WAL, and stay as long as they match. At the first
-// difference the rest of the file is saved and truncated, and the remaining batches are written from the WAL.
+// The bytes after the checkpointed size are compared with the WAL, and stay as long as they match. A batch that is
+// incomplete or damaged is written again in place. Where the file has other batches than the WAL, its rest is saved and
+// truncated, and the remaining batches are written from the WAL.
 type Replay struct {
 	env          *Env
 	cfg          logstate.Config

@@ -171,6 +171,9 @@ func (r *recoverer) recover() (*Result, error) {
 	if err := r.replayWAL(); err != nil {
 		return nil, err
 	}
+	if err := r.checkUnsavedDamage(); err != nil {
+		return nil, err
+	}
 	if err := r.parkOfflinePartitions(); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/storage/rebuild"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/ident"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 var incidentClasses = map[finding.Verdict]datadir.Class{
@@ -22,7 +24,9 @@ func (r *recoverer) recordIncident(i datadir.Incident) (string, error) {
 		return "", nil
 	}
 	id, err := r.opts.Report(i)
-	if err != nil {
+	// A full disk must not keep the node down for the sake of an incident that tells of no loss.
+	isHarmless := i.Class == datadir.Torn || i.Class == datadir.Repaired
+	if err != nil && !(isHarmless && vfs.IsResourceExhausted(err)) {
 		return id, fmt.Errorf("recover %s: %w", r.dir, err)
 	}
 	return id, nil
@@ -33,31 +37,34 @@ func (r *recoverer) recordIncident(i datadir.Incident) (string, error) {
 func (r *recoverer) saveEvidence() (truncationIncident string, err error) {
 	for i := range r.report.Findings {
 		f := &r.report.Findings[i]
-		class, ok := incidentClasses[f.Verdict]
-		if !ok {
+		if _, ok := incidentClasses[f.Verdict]; !ok {
 			continue
 		}
-		rel := r.relativePath(f.File)
 		// The bytes are saved before the incident is recorded, so that an incident never names a missing file.
 		if f.Length > 0 {
-			name := fmt.Sprintf("%s.at-%d", rel, f.Offset)
-			if f.EvidenceFile, err = datadir.SaveEvidenceRange(r.fs, r.dir, name, f.File, f.Offset,
-				f.Length); err != nil {
+			name := fmt.Sprintf("%s.at-%d", r.relativePath(f.File), f.Offset)
+			f.EvidenceFile, err = r.copyRange(name, f.File, f.Offset, f.Length, f.Verdict == finding.Torn)
+			if err != nil && r.opts.Policy != TakeOffline {
 				return "", fmt.Errorf("recover %s: %w", r.dir, err)
 			}
+			r.unsavedDamage = cmp.Or(r.unsavedDamage, err)
 		}
-		f.Incident, err = r.recordIncident(datadir.Incident{
-			Class: class, File: rel, Offset: f.Offset, Length: f.Length, FirstLSN: f.FirstLSN, LastLSN: f.LastLSN,
-			Reason: f.Reason, Evidence: f.EvidenceFile, Message: fmt.Sprintf("%s: %s", f.Record, f.Evidence),
-			Next: r.doctorCommand().Line(),
-		})
-		if err != nil {
+		if f.Incident, err = r.recordFinding(f); err != nil {
 			return "", err
 		}
 		// Findings are in WAL order, so the last one is where the WAL ends.
 		truncationIncident = f.Incident
 	}
 	return truncationIncident, nil
+}
+
+// recordFinding records the incident of a finding in the WAL, and returns its ID.
+func (r *recoverer) recordFinding(f *WALFinding) (string, error) {
+	return r.recordIncident(datadir.Incident{
+		Class: incidentClasses[f.Verdict], File: r.relativePath(f.File), Offset: f.Offset, Length: f.Length,
+		FirstLSN: f.FirstLSN, LastLSN: f.LastLSN, Reason: f.Reason, Evidence: f.EvidenceFile,
+		Message: fmt.Sprintf("%s: %s", f.Record, f.Evidence), Next: r.doctorCommand().Line(),
+	})
 }
 
 // reportPartitions adds the partitions to the report, and records the incidents that an operator must know about.

@@ -213,3 +213,13 @@ func (n *node) read(l *partition.Log) []string {
 	}
 	return out
 }
+
+// firstSegment is the first segment of the partition t-0.
+const firstSegment = root + "/topics/t-0/00000000000000000000.log"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"chronik.dev/chronik/broker/storage/batch"
-	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/rebuild"
@@ -99,7 +98,7 @@ func (r *recoverer) startReplay(p *partitionRecovery, first wal.LSN) error {
 			Replacements: p.Replaced, BulkFrames: p.BulkFrames, EarlyBlocks: earlyBlocks,
 			IsScanned: r.File == nil && p.Adopted != nil && len(p.Adopted.Discarded) == 0,
 			Save: func(name, file string, offset, length int64) (string, error) {
-				return datadir.SaveEvidenceRange(r.fs, r.dir, name, file, offset, length)
+				return r.saveLogRange(p, name, file, offset, length)
 			},
 		})
 	if err != nil {

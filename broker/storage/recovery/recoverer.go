@@ -17,13 +17,14 @@ import (
 // recoverer holds the state of one recovery, which is based on a survey.
 type recoverer struct {
 	*Survey
-	opts      Options
-	readOnly  bool                 // change no files, but reach the same verdicts
-	checkOpts CheckOptions         // set by Check, for NodeRunning and the callbacks
-	parts     []*partitionRecovery // sorted, so that a repeated recovery performs the same writes
-	byKey     map[ident.TopicPartition]*partitionRecovery
-	entries   []*dirEntry // the entries of topics/
-	report    *Report
+	opts          Options
+	readOnly      bool                 // change no files, but reach the same verdicts
+	checkOpts     CheckOptions         // set by Check, for NodeRunning and the callbacks
+	parts         []*partitionRecovery // sorted, so that a repeated recovery performs the same writes
+	byKey         map[ident.TopicPartition]*partitionRecovery
+	entries       []*dirEntry // the entries of topics/
+	report        *Report
+	unsavedDamage error // why a damaged range of the WAL has no copy in evidence/
 }
 
 func newRecoverer(o Options, s *Survey) *recoverer {
