@@ -273,7 +273,7 @@ func (v *verifier) dryRunRecovery(deep bool) (*recovery.Report, error) {
 		before := t.checkpointLSN()
 		var err error
 		report, err = t.checkRecovery(recovery.CheckOptions{
-			Deep: deep, Batch: replayed.addBatch,
+			Deep: deep, Batch: replayed.addBatch, IsAlone: !t.Membership().Member,
 			Existing: func(id [16]byte) (string, bool) { return t.Membership().TopicName(id) },
 			Config: func(topic string) logstate.Config {
 				config := logstate.DefaultConfig()

@@ -34,6 +34,7 @@ func (s *Storage) Open(
 	began := time.Now()
 	result, err := s.recoverOrReplaceWAL(recovery.Options{
 		FS: s.FS, Dir: s.Dir.Path(), DirID: s.Dir.Identity().DirectoryID, Bootstrap: firstStartup, Env: env,
+		IsAlone: !s.IsClustered(),
 		WAL: writer.Options{
 			SegmentSize: cfg.WALSegmentBytes(), MaxBytes: cfg.WALMaxBytes(), Buffered: !cfg.WALDirectIO(),
 			Logger: s.Logger, Scheduler: env.Scheduler, Outbox: &s.outbox,

@@ -9,8 +9,8 @@ import (
 	"chronik.dev/chronik/internal/vfs"
 )
 
-// WatermarksFile holds recent high watermarks of the replicated partitions. It is a hint that is never fsynced: a file
-// that is missing, torn or old only means that less is known to be committed.
+// WatermarksFile holds recent high watermarks of the replicated partitions, and the durable LSN of the WAL. It is a
+// hint that is never fsynced: a file that is missing, torn or old only means that less is known to be committed.
 const WatermarksFile = "high-watermarks"
 
 // Watermark records that the record before Offset, written in leader epoch Epoch, was committed. An epoch and an offset

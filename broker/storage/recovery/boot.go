@@ -40,6 +40,7 @@ type Options struct {
 	Dir       string   // the data directory, locked by the caller
 	DirID     [16]byte // its directory ID
 	Bootstrap bool     // the directory is new: create the WAL and the first checkpoint
+	IsAlone   bool     // the node has no peers that could know a later state of its WAL
 	Policy    Policy   // for partitions that lost acknowledged records; a node uses TakeOffline
 	WAL       writer.Options
 	Env       *partition.Env
@@ -186,6 +187,9 @@ func (r *recoverer) recover() (*Result, error) {
 		return nil, err
 	}
 	if err := r.markUndecidedEnds(); err != nil {
+		return nil, err
+	}
+	if err := r.forgetStoredLSN(); err != nil {
 		return nil, err
 	}
 	// Both copies of the checkpoint must be durable before the WAL accepts new frames that build on it.

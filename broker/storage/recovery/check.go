@@ -19,6 +19,8 @@ type CheckOptions struct {
 	Topic  func(id [16]byte) (name string, known bool)
 	Config func(topic string) logstate.Config
 	Deep   bool // also read the WAL's spare segments and its reserve
+	// IsAlone is Options.IsAlone.
+	IsAlone bool
 	// Existing names the topics that exist according to the metadata. With it, Check fails as Boot does if wal/ is
 	// older than one of their partitions. May be nil.
 	Existing func(id [16]byte) (name string, known bool)
@@ -66,7 +68,7 @@ func Check(o CheckOptions) (*Report, error) {
 	report.RestoredFS = o.FS
 	if err == nil {
 		env := &partition.Env{FS: o.FS, Now: func() int64 { return now }}
-		r := newRecoverer(Options{FS: o.FS, Dir: o.Dir, DirID: o.DirID, Env: env, Config: o.Config}, s)
+		r := newRecoverer(Options{FS: o.FS, Dir: o.Dir, DirID: o.DirID, Env: env, Config: o.Config, IsAlone: o.IsAlone}, s)
 		r.readOnly, r.checkOpts, r.report = true, o, report
 		err = r.check()
 	}

@@ -37,7 +37,7 @@ func (r *recoverer) copyRange(name, file string, offset, length int64, mayOmit b
 func (r *recoverer) saveLogRange(p *partitionRecovery, name, file string, offset, length int64) (string, error) {
 	// An intact WAL has every acknowledged record since the checkpoint, so other bytes were never acknowledged, or a
 	// truncation has removed them.
-	isOld := p.filesAheadOfWAL
+	isOld := r.isEndVanished() || p.filesAheadOfWAL
 	isDamaged := r.Renewed != "" || slices.ContainsFunc(r.WAL.Findings, mayLoseFrames)
 	saved, err := r.copyRange(name, file, offset, length, !isOld && !isDamaged)
 	if err == nil || r.opts.Policy != TakeOffline {

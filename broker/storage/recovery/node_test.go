@@ -66,7 +66,7 @@ func (n *node) boot(bootstrap bool) error {
 		n.t.Cleanup(n.env.BulkWriter.Close)
 	}
 	o := Options{
-		FS: disk, Dir: root, DirID: [16]byte{1}, Bootstrap: bootstrap,
+		FS: disk, Dir: root, DirID: [16]byte{1}, Bootstrap: bootstrap, IsAlone: !n.config.Replicated,
 		WAL: writer.Options{
 			SegmentSize: 64 << 10, FirstSegmentSize: 16 << 10, Spares: -1, NoMaintenance: true, Idle: -1,
 			Rand: seed.Uint64,

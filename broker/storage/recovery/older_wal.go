@@ -1,6 +1,15 @@
 package recovery
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/broker/storage/finding"
+	"chronik.dev/chronik/broker/storage/wal/inspector"
+)
 
 // ErrOlderWAL wraps ErrOldCheckpoint. All of wal/ was restored from before records that the partition files hold.
 var ErrOlderWAL = fmt.Errorf("%w", ErrOldCheckpoint)
@@ -34,6 +43,51 @@ func (r *recoverer) rejectOlderWAL() error {
 
 // filesAreNewer reports whether the partition's files prove that the WAL had fsynced more records than it has.
 func (r *recoverer) filesAreNewer(p *partitionRecovery) bool {
+	// If the WAL is known to be old, no truncation or bulk write in it can excuse a batch after its end.
+	if r.isEndVanished() {
+		return p.replay.FilesAheadOfWAL(false)
+	}
 	return !p.MayLackFrames && len(p.Truncated)+len(p.Replaced) == 0 &&
 		p.replay.FilesAheadOfWAL(r.Checkpoint.BulkWrites)
+}
+
+// isEndVanished reports whether the WAL looks intact, but ends before an LSN that the node had seen as durable. The
+// node stores that LSN only after its fsync, so neither a crash nor a power loss leaves such a WAL.
+func (s *Survey) isEndVanished() bool {
+	return !s.nodeRunning && s.Renewed == "" && s.storedLSN > s.WAL.Highest &&
+		!slices.ContainsFunc(s.WAL.Findings, mayLoseFrames)
+}
+
+// reportVanishedEnd treats the vanished end of a single node's WAL as damage of unknown content. It runs if no file
+// has the later records, so every partition continues with a possible loss. A cluster member reports a rollback
+// instead, and copies the records from the other replicas.
+func (r *recoverer) reportVanishedEnd() (err error) {
+	if !r.opts.IsAlone || !r.isEndVanished() || r.report.Rejection != nil || len(r.WAL.Segments) == 0 {
+		return nil
+	}
+	last := &r.WAL.Segments[len(r.WAL.Segments)-1]
+	f := WALFinding{Damage: inspector.Damage{OpenEnded: true, Finding: finding.Finding{
+		Code: finding.SegmentRolledBack, Verdict: finding.Ambiguous, File: last.File, Offset: last.End,
+		Record: "end of the WAL", Reason: finding.SegmentRolledBack.String(), Incomplete: true,
+		FirstLSN: uint64(r.WAL.Highest) + 1, LastLSN: uint64(r.storedLSN),
+		Evidence: fmt.Sprintf("the WAL was durable up to LSN %d, but it ends at %d: wal/ is an older copy",
+			r.storedLSN, r.WAL.Highest),
+	}}}
+	f.Incident, err = r.recordFinding(&f)
+	r.Unattributed = append(r.Unattributed, &f.Damage)
+	r.report.Findings = append(r.report.Findings, f)
+	return err
+}
+
+// forgetStoredLSN removes the record of an LSN that the WAL no longer reaches, once the loss is recorded or accepted.
+// The next startup would otherwise report it again. A cluster member needs the file for its comparisons.
+func (r *recoverer) forgetStoredLSN() error {
+	isSettled := r.opts.IsAlone || (r.opts.Policy == AcceptLoss && len(datadir.ReadWatermarks(r.fs, r.dir)) == 0)
+	if !isSettled || r.storedLSN <= r.WAL.Highest {
+		return nil
+	}
+	if err := cmp.Or(r.fs.Remove(filepath.Join(r.dir, datadir.WatermarksFile)), r.fs.SyncDir(r.dir)); err != nil {
+		return fmt.Errorf("recover %s: %w", r.dir, err)
+	}
+	return nil
 }

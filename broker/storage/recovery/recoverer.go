@@ -111,6 +111,9 @@ func (r *recoverer) replayWAL() error {
 	if err := r.rejectOlderWAL(); err != nil {
 		return err
 	}
+	if err := r.reportVanishedEnd(); err != nil {
+		return err
+	}
 	for _, p := range r.parts {
 		if p.Dropped {
 			continue

@@ -12,6 +12,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logdir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/statefile"
+	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/broker/storage/wal/inspector"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/internal/vfs"
@@ -33,6 +34,7 @@ type Survey struct {
 	Unattributed []*inspector.Damage // corrupted ranges whose frames cannot all be identified
 	Directories  []Directory         // the entries of topics/
 	duration     time.Duration
+	storedLSN    wal.LSN // up to which the WAL was durable according to datadir.WatermarksFile, or 0
 }
 
 // Inspect reads the checkpoint, the WAL and the directory names, and changes nothing. After an error it returns a
@@ -47,6 +49,7 @@ func Inspect(o Options) (*Survey, error) {
 
 func (s *Survey) load(policy Policy, topic func([16]byte) (string, bool)) error {
 	s.meter.enter(StageSurvey)
+	s.storedLSN = wal.LSN(datadir.ReadWALWatermark(s.fs, s.dir, s.dirID))
 	// The checkpoint is loaded first, because it shows which frames matter and which LSNs must have been durable.
 	if err := s.loadCheckpoint(policy); err != nil {
 		return err
