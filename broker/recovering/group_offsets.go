@@ -53,7 +53,8 @@ func (pt *Participant) PrepareLoss(ctx context.Context, list []ident.TopicPartit
 	var replicas []int32
 	for i, entry := range query.Partitions {
 		merged := mergeOffsets(entry, responses, i)
-		switch _, p := node.PartitionByID(image, partitionOf(entry)); {
+		_, p := node.PartitionByID(image, partitionOf(entry))
+		switch {
 		case merged.Served:
 			// The partition loses no end, so its groups do not matter.
 		case queryErr != nil:

@@ -86,7 +86,7 @@ type Dir struct {
 
 	stop              stopWatch
 	isWriteBackMarked bool            // this process may have created WriteBackFile
-	owed              map[string]bool // the result of the last ListLostFiles, without the files that were written back since
+	owed              map[string]bool // the files of the last ListLostFiles that are not written back yet
 }
 
 // Open locks a data directory and validates its node ID, cluster ID and format version. If the directory is missing or

@@ -214,7 +214,8 @@ func TestStopSignalEndsWriteBack(t *testing.T) {
 			must(t, c.before(d))
 			time.Sleep(signalLatency + 50*time.Millisecond)
 			close(signal)
-			if at := d.stop.files(); c.isLate {
+			at := d.stop.files()
+			if c.isLate {
 				at.hasOldLoss = false
 			}
 			must(t, c.after(d))

@@ -68,7 +68,8 @@ func Check(o CheckOptions) (*Report, error) {
 	report.RestoredFS = o.FS
 	if err == nil {
 		env := &partition.Env{FS: o.FS, Now: func() int64 { return now }}
-		r := newRecoverer(Options{FS: o.FS, Dir: o.Dir, DirID: o.DirID, Env: env, Config: o.Config, IsAlone: o.IsAlone}, s)
+		opts := Options{FS: o.FS, Dir: o.Dir, DirID: o.DirID, Env: env, Config: o.Config, IsAlone: o.IsAlone}
+		r := newRecoverer(opts, s)
 		r.readOnly, r.checkOpts, r.report = true, o, report
 		err = r.check()
 	}
