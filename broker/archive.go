@@ -46,8 +46,8 @@ func (b *Broker) newArchiver(s store.Store, timing archiver.Timing) *archiver.Ar
 		Image: b.Image, Logs: b.logs.OpenLogs, Replica: b.logs.OpenLog, Incident: b.incidents.Report,
 		IsDiskLow: b.space.IsLow, MayDelete: b.deletions.MayDelete, Commit: b.commitForArchive,
 		Checks: restore.Checks, MirrorConditions: b.mirror.Conditions, Removals: b.replication.Marks,
-		HadHistory: b.replication.Marks.HadHistory, PlanReads: &b.planReads, CopyReason: b.describeCopy,
-		OnLacking: b.recordLacking,
+		HadHistory: b.replication.Marks.HadHistory, PlanReads: &b.planReads, DescribeMove: b.describeMove,
+		OnLacking: b.recordLacking, Voters: b.listVoters, IsRecovering: b.isRecoveringArchive,
 		Controller: func() int32 {
 			if !b.life.IsRegistered() {
 				return -1 // the partitions of this node have no leader epochs yet
@@ -112,6 +112,13 @@ func (b *Broker) ArchiveStatus() (s archiver.Status, ok bool) {
 		return s, false
 	}
 	return b.archiver.Status(), true
+}
+
+// isRecoveringArchive reports whether a recovery or a repair may have left records in the archive for a refill. Each
+// one that loses metadata puts deletions on hold.
+func (b *Broker) isRecoveringArchive() bool {
+	work := b.ReadFollowUp()
+	return (work != nil && work.ArchiveManifest > 0) || b.deletions.HoldReason() != ""
 }
 
 // archiveConditions returns the problems of the archive. Until a recovery has continued the backup, it stops at the
@@ -179,7 +186,7 @@ func (b *Broker) takeOverArchive(
 	}
 	result := operation.TakeOverResult{
 		URL: b.env.Static.ArchiveURL(), Needed: r.GetNeeded(), Stopped: r.GetStopped(), Manifest: r.GetManifest(),
-		ClusterID: r.GetClusterId(), AgeMS: r.GetAgeMs(),
+		ClusterID: r.GetClusterId(), AgeMS: r.GetAgeMs(), KeepsLogs: r.GetKeepsLogs(),
 	}
 	for _, newer := range r.GetNewer() {
 		loss := tiering.DescribeRange(b.Image(), newer.Key.ID(), archive.Range{First: newer.First, End: newer.End})

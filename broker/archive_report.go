@@ -26,7 +26,7 @@ func (b *Broker) ArchiveReport() *archivereport.Report {
 	}
 	r := &archivereport.Report{
 		KeyFile: b.env.Static.ArchiveKeyFile(), LagSeconds: s.Lag.Seconds(), Writer: s.Writer, Manifest: s.Head,
-		Error: s.Error, Stopped: s.Stopped, Gaps: s.Gaps, OpenGaps: s.OpenGaps,
+		Error: s.Error, Partial: s.Partial, Stopped: s.Stopped, Gaps: s.Gaps, OpenGaps: s.OpenGaps,
 		IsWriter: s.IsWriter, PendingBases: s.PendingBases, Requests: map[string]archivereport.Usage{},
 		Excluded: s.Excluded, Unfollowed: b.archiver.Unfollowed(b.Image()).List(maxReportedNames),
 	}

@@ -2,80 +2,75 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/refill"
+	"chronik.dev/chronik/broker/startup"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/ident"
 )
 
-// If the logs go back in time without raft/, the metadata knows the newest manifest, and no other node remembers the
-// end of an only replica. A node therefore compares such logs with the archive's catalog before it registers. What
-// that comparison misses becomes a possible loss as soon as a leader reads the catalog for its uploads.
+// If the logs go back in time without raft/, the metadata knows the newest manifest. If that happens to all members of an
+// ISR, no node remembers the end of their log. A node therefore compares its logs with the archive's catalog before it
+// registers. What that comparison misses becomes a possible loss as soon as a leader reads the catalog for its uploads.
 
-// catalogTimeout limits how long that comparison delays a startup.
-const catalogTimeout = 30 * time.Second
-
-// checkOnlyReplicas marks the replicas of this node as rolled back if the archive continues an only replica. They are
-// then refilled, and wait for a witness or for a consent. If the store cannot be read, the startup continues.
-func (b *Broker) checkOnlyReplicas(ctx context.Context, q *archiveQuery) error {
-	if b.guard.MayLackRecords() || len(b.Image().ListOnlyReplicas(b.env.NodeID)) == 0 {
-		return nil
-	}
-	// A recovery may have given a partition to another node while this one was stopped.
-	if err := b.awaitCurrentMetadata(ctx); err != nil {
-		return err
-	}
-	// After a departure or during a restore, the archive may have records that the cluster has discarded on purpose.
-	image := b.Image()
-	if !image.Archive.FollowsHead() || image.Archive.IsAbandoned || image.Restore != nil {
-		return nil
-	}
+// findShortLog looks for a member of an ISR on this node that the archive continues. If the catalog cannot be read, it
+// finds nothing.
+func (b *Broker) findShortLog(ctx context.Context) archiveFinding {
 	// A replaced disk has not gone back in time. Its registration takes it out of every ISR.
-	if self := image.Brokers[b.env.NodeID]; self == nil || self.Directory != b.env.Dir.Identity().DirectoryID {
-		return nil
+	self := b.Image().Brokers[b.env.NodeID]
+	isReplaced := self == nil || self.Directory != b.env.Dir.Identity().DirectoryID
+	// In a rolling restart, the node has usually left every ISR.
+	isCompared := !isReplaced && !b.guard.MayLackRecords() && len(b.listISRMemberships(b.Image())) > 0
+	if !isCompared || b.archiveQuery.listing.Load().newest == "" {
+		return archiveFinding{}
 	}
-	if q.awaitListing(ctx).newest == "" {
-		return nil
-	}
-	evidence, err := b.findShortLog(ctx, image)
-	switch {
-	case err != nil:
+	evidence, err := b.compareWithCatalog(ctx)
+	if err != nil {
 		b.env.Logger.Warn("the node starts without comparing its logs with the archive", "error", err)
-	case evidence == "":
-		// No log is short.
-	case len(image.Brokers) > 1:
-		b.guard.MarkRollbackByArchive(evidence)
-		b.markPossibleLosses()
-	default:
-		// All logs share the WAL, so any of them may lack records that were not archived yet.
-		b.replication.Marks.MarkRolledBack()
-		b.incidents.ReportStateLoss(datadir.WALDir, "", "the logs were restored to an older state; the partitions "+
-			"wait for "+condition.RecoverCommand.Quoted(), errors.New(evidence))
 	}
-	return nil
+	if evidence == "" {
+		return archiveFinding{}
+	}
+	return archiveFinding{startup.HasLaterLogs, evidence}
 }
 
-// findShortLog describes an only replica of this node that the archive continues, or returns "".
-func (b *Broker) findShortLog(ctx context.Context, image *metadata.Image) (evidence string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
-	defer cancel()
+// listISRMemberships returns the partitions whose ISR has this node.
+func (b *Broker) listISRMemberships(image *metadata.Image) (all []ident.TopicPartition) {
+	for _, t := range image.TopicsByID {
+		for index := range int32(len(t.Partitions)) {
+			if slices.Contains(t.Partitions[index].ISR, b.env.NodeID) {
+				all = append(all, ident.TopicPartition{TopicID: t.ID, Partition: index})
+			}
+		}
+	}
+	return all
+}
+
+// compareWithCatalog describes a short log, or returns "".
+func (b *Broker) compareWithCatalog(ctx context.Context) (evidence string, _ error) {
 	a, err := b.archiver.OpenForRepair(ctx)
 	if a == nil {
 		return "", err
 	}
+	// The metadata is read after the catalog. A node that is still in an ISR then has every record of that catalog.
+	if err := b.awaitCurrentMetadata(ctx); err != nil {
+		return "", err
+	}
+	image := b.Image()
+	if image.Archive.IsAbandoned {
+		return "", nil // the archive has records that the cluster has discarded on purpose
+	}
 	sources := refill.NewSources(a, b.env.FS, b.env.Dir.Path())
-	for id := range image.ListOnlyReplicas(b.env.NodeID) {
+	for _, id := range b.listISRMemberships(image) {
 		t, p := node.PartitionByID(image, id)
-		st, isCompared := b.describeOnlyReplica(id, p)
+		st, isCompared := b.describeReplica(id, p)
 		if !isCompared || a.HasContinuedEmpty(id) {
 			continue
 		}
@@ -91,14 +86,12 @@ func (b *Broker) findShortLog(ctx context.Context, image *metadata.Image) (evide
 	return "", nil
 }
 
-// describeOnlyReplica returns the offsets and epochs of a log. isCompared is false if damage, a repair, a replaced disk
-// or an unclean election may explain a short log. Such a log is refilled before it serves.
-func (b *Broker) describeOnlyReplica(
-	id ident.TopicPartition, p *metadata.Partition,
-) (st logstate.State, isCompared bool) {
+// describeReplica returns the offsets and epochs of a log. isCompared is false if damage, a repair or an unclean
+// election may explain a short log. Such a log is refilled before it serves.
+func (b *Broker) describeReplica(id ident.TopicPartition, p *metadata.Partition) (st logstate.State, isCompared bool) {
 	entry, marks := b.logs.Entry(id), b.replication.Marks
 	switch {
-	case entry.State == node.LogOffline || !slices.Contains(p.ISR, b.env.NodeID):
+	case entry.State == node.LogOffline:
 		return st, false
 	case entry.Log == nil:
 		// The reconciler is going to create an empty log.

@@ -313,11 +313,28 @@ func (d *Draft) TakeOverExcept(keeps func(ident.TopicPartition) bool) {
 	restart := &archivepb.Restart{}
 	for _, id := range sortedIDs(d.partitions) {
 		if p := d.partitions[id]; len(p.Current) > 0 && keeps(id) {
-			kept := &archivepb.Partition{Key: p.Key, Current: p.Current, MinStart: p.MinStart, MinEnd: p.MinEnd}
+			kept := &archivepb.Partition{
+				Key: p.Key, Current: p.Current, MinStart: p.MinStart, MinEnd: p.MinEnd, Bytes: p.Bytes,
+			}
 			restart.Partitions = append(restart.Partitions, proto.CloneOf(kept))
 		}
 	}
 	d.record(&archivepb.Change{Change: &archivepb.Change_Restart{Restart: restart}})
+}
+
+// ForkInPlace records a fork, but keeps every current log. It is for a cluster whose own head the draft follows.
+func (d *Draft) ForkInPlace() {
+	incarnations := map[ident.TopicPartition]uint64{}
+	for id, p := range d.partitions {
+		incarnations[id] = incarnationOf(p)
+	}
+	// A log that waits for a base needs one anyway, and a restart would forget that.
+	d.TakeOverExcept(func(id ident.TopicPartition) bool { return !d.partitions[id].WantsBase })
+	for _, id := range sortedIDs(incarnations) {
+		if len(d.partitions[id].GetCurrent()) > 0 && incarnations[id] != 0 {
+			d.setIncarnation(id, incarnations[id])
+		}
+	}
 }
 
 // Revive makes the logs of a restored point the current ones, so that the restored cluster need not upload them again.

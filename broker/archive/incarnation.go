@@ -103,14 +103,18 @@ func (d *Draft) IdentifyLogs(ctx context.Context, s store.Store, current *metapb
 		}
 	}
 	for _, id := range sortedIDs(found) {
-		p := d.partitions[id]
-		end := rangeOf(p.Current).End
-		d.record(&archivepb.Change{Change: &archivepb.Change_Extend{Extend: &archivepb.Extension{
-			Key: p.Key, LeaderEpoch: p.UploaderEpoch,
-			Span: &archivepb.Span{First: end, End: end, Incarnation: found[id]},
-		}}})
+		d.setIncarnation(id, found[id])
 	}
 	return nil
+}
+
+// setIncarnation records the incarnation of a current log that has none.
+func (d *Draft) setIncarnation(id ident.TopicPartition, incarnation uint64) {
+	p := d.partitions[id]
+	end := rangeOf(p.Current).End
+	d.record(&archivepb.Change{Change: &archivepb.Change_Extend{Extend: &archivepb.Extension{
+		Key: p.Key, LeaderEpoch: p.UploaderEpoch, Span: &archivepb.Span{First: end, End: end, Incarnation: incarnation},
+	}}})
 }
 
 // pointsOfMetadata returns the points in the window that use the metadata object with index i.

@@ -133,12 +133,12 @@ func ReadLastStart(fsys vfs.FS, dataDir string) (*LastStart, error) {
 	return s, nil
 }
 
-// CheckLastStart refuses settings that drop a safeguard of the last start of a data directory. If the directory has no
-// usable record of that, the node decides by its metadata and records.
-func (c *Config) CheckLastStart(fsys vfs.FS, dataDir string) error {
+// CompareWithLastStart compares the settings with those of the last start of a data directory. It finds nothing if the
+// directory has no usable record of that. The node then decides by its metadata and records.
+func (c *Config) CompareWithLastStart(fsys vfs.FS, dataDir string) Weakening {
 	last, _ := ReadLastStart(fsys, dataDir)
 	if last == nil {
-		return nil
+		return Weakening{}
 	}
 	restore, _ := last.ServeCommand(fsys, dataDir, nil)
 	if now := c.describeStart(fsys); len(last.Files) > 0 && slices.Equal(now.Files, last.Files) &&
@@ -148,7 +148,7 @@ func (c *Config) CheckLastStart(fsys vfs.FS, dataDir string) error {
 		restore = advice.Manual("restore the node's previous settings, which %s describes",
 			filepath.Join(dataDir, LastStartFile))
 	}
-	return c.RefuseDrops(last.Safeguards.FindDrops(c.Safeguards()), last.Consents, restore)
+	return c.FindWeakening(last.Safeguards, last.Consents, restore)
 }
 
 // hasFiles reports whether the properties files still exist. It ignores those that another user controls.

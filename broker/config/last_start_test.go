@@ -35,6 +35,14 @@ func mustRecord(t *testing.T, c *Config) {
 	}
 }
 
+// refuseDrops returns the refusal that any drop would cause, or nil.
+func refuseDrops(c *Config, dataDir string) error {
+	if w := c.CompareWithLastStart(vfs.OS, dataDir); len(w.Drops) > 0 {
+		return w.Refuse()
+	}
+	return nil
+}
+
 func TestDroppedSafeguards(t *testing.T) {
 	const (
 		sasl    = "listeners=SASL_PLAINTEXT://:1"
@@ -68,13 +76,13 @@ func TestDroppedSafeguards(t *testing.T) {
 	} {
 		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "server.properties")
 		mustRecord(t, configFor(t, dir, file, test.before))
-		err := configFor(t, dir, file, test.after).CheckLastStart(vfs.OS, dir)
+		err := refuseDrops(configFor(t, dir, file, test.after), dir)
 		isRefused := errors.Is(err, ErrDropsSafeguard) && strings.Contains(err.Error(), ConsentKey+"="+test.dropped+",")
 		if (test.dropped == "" && err != nil) || (test.dropped != "" && !isRefused) {
 			t.Errorf("%q after %q: got the error %v, want a drop of %q", test.after, test.before, err, test.dropped)
 		}
 		for _, kind := range safeguardKinds {
-			err := configFor(t, dir, file, test.after, ConsentKey+"="+kind).CheckLastStart(vfs.OS, dir)
+			err := refuseDrops(configFor(t, dir, file, test.after, ConsentKey+"="+kind), dir)
 			if want := test.dropped == "" || kind == test.dropped; (err == nil) != want {
 				t.Errorf("%q after %q with a consent to %s: got the error %v", test.after, test.before, kind, err)
 			}
@@ -85,12 +93,12 @@ func TestDroppedSafeguards(t *testing.T) {
 func TestConsentCountsOnce(t *testing.T) {
 	dir := t.TempDir()
 	mustRecord(t, configFor(t, dir, "", "", "log.retention.hours=24", ConsentKey+"=retention"))
-	err := configFor(t, dir, "", "", "log.retention.hours=2", ConsentKey+"=retention").CheckLastStart(vfs.OS, dir)
+	err := refuseDrops(configFor(t, dir, "", "", "log.retention.hours=2", ConsentKey+"=retention"), dir)
 	if !errors.Is(err, ErrDropsSafeguard) || !strings.Contains(err.Error(), ConsentKey+"=retention:2") {
 		t.Errorf("a consent of the previous start gave the error %v, want a refusal that names a new label", err)
 	}
 	relabeled := configFor(t, dir, "", "", "log.retention.hours=2", ConsentKey+"=retention:2")
-	if err := relabeled.CheckLastStart(vfs.OS, dir); err != nil {
+	if err := refuseDrops(relabeled, dir); err != nil {
 		t.Errorf("a consent with a new label is refused: %v", err)
 	}
 }
@@ -147,7 +155,7 @@ func TestCorruptLastStartIsNotUsed(t *testing.T) {
 }
 
 func TestStoredLastStartOpens(t *testing.T) {
-	err := New().CheckLastStart(vfs.OS, "../../test/testdata/upgrade/settings")
+	err := refuseDrops(New(), "../../test/testdata/upgrade/settings")
 	for _, want := range []string{
 		"listener PLAINTEXT", "admin endpoint", "peer port", "ACLs", "log.cleanup.policy", "from unlimited",
 		"=authentication,authorizer,backup:2,retention", "/opt/config/server.properties", "--set num.partitions=6",

@@ -14,19 +14,19 @@ type memberSafeguards struct {
 	Consents []string `json:"consents,omitempty"`
 }
 
-// EncodeSafeguards returns the argument for CheckAgainstMember on another node.
+// EncodeSafeguards returns the argument for CompareWithMember on another node.
 func (c *Config) EncodeSafeguards() []byte {
 	encoded, _ := json.Marshal(memberSafeguards{c.Safeguards(), c.consents()}) // its types cannot fail
 	return encoded
 }
 
-// CheckAgainstMember refuses settings that drop a safeguard of a member. A consent may be left from an earlier change,
-// so it counts only with a label that the member lacks.
-func (c *Config) CheckAgainstMember(nodeID int32, encoded []byte) error {
+// CompareWithMember compares the settings with those of a member. A consent may be left from an earlier change, so it
+// counts only with a label that the member lacks.
+func (c *Config) CompareWithMember(nodeID int32, encoded []byte) (Weakening, error) {
 	var member memberSafeguards
 	if err := json.Unmarshal(encoded, &member); err != nil {
-		return fmt.Errorf("read the safeguards of node %d: %w", nodeID, err)
+		return Weakening{}, fmt.Errorf("read the safeguards of node %d: %w", nodeID, err)
 	}
 	restore := advice.Manual("give this node the settings of node %d, whose cluster it joins", nodeID)
-	return c.RefuseDrops(member.FindDrops(c.Safeguards()), slices.Concat(safeguardKinds, member.Consents), restore)
+	return c.FindWeakening(member.Safeguards, slices.Concat(safeguardKinds, member.Consents), restore), nil
 }

@@ -22,8 +22,8 @@ const (
 // ServiceUser runs the packaged service.
 const ServiceUser = "chronik"
 
-// imageEntrypoint exists only in the project's images.
-const imageEntrypoint = "/usr/bin/chronik-entrypoint"
+// ImageEntrypoint exists only in the project's images.
+const ImageEntrypoint = "/usr/bin/chronik-entrypoint"
 
 // IsPackaged reports whether the service is installed on this host.
 func IsPackaged(fsys vfs.FS) bool {
@@ -36,7 +36,7 @@ func FindRunner(fsys vfs.FS, dataDir string) Runner {
 	if n, _ := readPackaged(fsys); n.UsesDataDir(dataDir) {
 		return Service
 	}
-	switch isImage, _ := vfs.Exists(fsys, imageEntrypoint); {
+	switch isImage, _ := vfs.Exists(fsys, ImageEntrypoint); {
 	case !isImage:
 		return Terminal
 	case os.Getenv("KUBERNETES_SERVICE_HOST") != "":

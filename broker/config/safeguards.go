@@ -26,7 +26,7 @@ const (
 
 var safeguardKinds = []string{Authentication, Authorizer, Backup, Retention}
 
-// ErrDropsSafeguard is the cause of a start that is refused because its settings protect less than the previous ones.
+// ErrDropsSafeguard is the cause of a start that is refused because its settings protect access less than before.
 var ErrDropsSafeguard = errors.New("these settings would drop a safeguard")
 
 // Safeguards are the static settings whose loss would expose or delete records. They include defaults, so a missing
@@ -55,16 +55,8 @@ func (c *Config) Safeguards() Safeguards {
 		Deletes: topic.Delete, Compacts: topic.Compact,
 		Limits: map[string]int64{
 			"log.retention.ms": topic.RetentionMs, "log.retention.bytes": topic.RetentionBytes,
-			"offsets.retention.minutes": c.OffsetsRetentionMinutes(),
+			offsetsRetentionKey: c.OffsetsLimitMinutes(topic.RetentionMs),
 		},
-	}
-	// Unless their retention is set, committed offsets stay as long as the records.
-	if !c.HasOffsetsRetention() {
-		const key = "offsets.retention.minutes"
-		s.Limits[key] = max(s.Limits[key], topic.RetentionMs/time.Minute.Milliseconds())
-		if topic.RetentionMs < 0 {
-			s.Limits[key] = -1
-		}
 	}
 	if s.Archive {
 		s.Limits["chronik.archive.retention.ms"] = c.ArchiveRetention().Milliseconds()
@@ -78,6 +70,27 @@ func (c *Config) Safeguards() Safeguards {
 	}
 	return s
 }
+
+const offsetsRetentionKey = "offsets.retention.minutes"
+
+// OffsetsLimitMinutes returns how long unused offsets are kept of a topic with a retention, or -1 for no limit.
+func (c *Config) OffsetsLimitMinutes(retentionMs int64) int64 {
+	if c.HasOffsetsRetention() {
+		return c.OffsetsRetentionMinutes()
+	}
+	return followRecords(retentionMs)
+}
+
+// followRecords is OffsetsLimitMinutes without offsets.retention.minutes. The offsets then stay as long as the records.
+func followRecords(retentionMs int64) int64 {
+	if retentionMs < 0 {
+		return -1
+	}
+	return max(New().OffsetsRetentionMinutes(), retentionMs/time.Minute.Milliseconds())
+}
+
+// IsLower reports whether a limit deletes sooner than another. A negative one is no limit.
+func IsLower(limit, other int64) bool { return limit >= 0 && (other < 0 || limit < other) }
 
 // Authenticates reports whether clients must authenticate on some listener.
 func (s Safeguards) Authenticates() bool { return len(s.listListeners(true)) > 0 }
@@ -126,8 +139,7 @@ func (s Safeguards) FindDrops(next Safeguards) (drops []Drop) {
 	for _, key := range slices.Sorted(maps.Keys(next.Limits)) {
 		before, isKnown := s.Limits[key]
 		after := next.Limits[key]
-		isLower := after >= 0 && (before < 0 || after < before)
-		add(isKnown && isLower, Retention, "%s would fall from %s to %s", key, describeLimit(before),
+		add(isKnown && IsLower(after, before), Retention, "%s would fall from %s to %s", key, describeLimit(before),
 			describeLimit(after))
 	}
 	return drops
@@ -160,30 +172,89 @@ func consentList(k *Key) {
 	}
 }
 
-// RefuseDrops returns an error that wraps ErrDropsSafeguard, unless ConsentKey accepts all drops. spent lists the
-// consents that the previous start had: one that stays in the settings must not accept a later mistake. restore is the
-// step that returns to the previous settings.
-func (c *Config) RefuseDrops(drops []Drop, spent []string, restore advice.Step) error {
-	var effects, needed []string
-	isRefused := false
+// Weakening is how the settings of a start protect less than earlier ones. Package startup decides what follows from it.
+type Weakening struct {
+	Drops   []Drop // those that ConsentKey does not accept
+	Earlier Safeguards
+	IsKnown bool        // Earlier is from a start, and no guess
+	Restore advice.Step // returns to the earlier settings
+
+	dataDir string
+	all     []Drop
+	spent   []string
+}
+
+// FindWeakening compares the settings with earlier ones. spent lists the consents that the earlier start had: one that
+// stays in the settings must not accept a later mistake. restore is the step that returns to the earlier settings.
+func (c *Config) FindWeakening(earlier Safeguards, spent []string, restore advice.Step) Weakening {
+	w := Weakening{Earlier: earlier, IsKnown: true, Restore: restore, dataDir: c.DataDir(), spent: spent}
+	w.Add(c, earlier.FindDrops(c.Safeguards())...)
+	return w
+}
+
+// Add adds drops of the settings c.
+func (w *Weakening) Add(c *Config, drops ...Drop) {
+	w.all = append(w.all, drops...)
 	for _, d := range drops {
-		accepts := func(entry string) bool { return kindOfConsent(entry) == d.Kind && !slices.Contains(spent, entry) }
+		accepts := func(entry string) bool { return kindOfConsent(entry) == d.Kind && !slices.Contains(w.spent, entry) }
 		if !slices.ContainsFunc(c.consents(), accepts) {
-			isRefused = true
+			w.Drops = append(w.Drops, d)
+		}
+	}
+}
+
+// Describe returns the effects of the drops of some kinds, as clauses. It returns "" if there are none.
+func (w Weakening) Describe(kinds ...string) string {
+	var effects []string
+	for _, d := range w.Drops {
+		if slices.Contains(kinds, d.Kind) {
 			effects = append(effects, d.Effect)
 		}
+	}
+	return strings.Join(effects, ", and ")
+}
+
+// Consent returns the setting that accepts all drops.
+func (w Weakening) Consent() string {
+	var needed []string
+	for _, d := range w.all {
 		entry := d.Kind
-		for n := 2; slices.Contains(spent, entry); n++ {
+		for n := 2; slices.Contains(w.spent, entry); n++ {
 			entry = fmt.Sprintf("%s:%d", d.Kind, n)
 		}
 		if !slices.Contains(needed, entry) {
 			needed = append(needed, entry)
 		}
 	}
-	if !isRefused {
-		return nil
-	}
+	return ConsentKey + "=" + strings.Join(needed, ",")
+}
+
+// Refuse returns the error of a start that the drops prevent. It wraps ErrDropsSafeguard.
+func (w Weakening) Refuse() error {
 	return advice.WithNext(fmt.Errorf("data directory %s: %w: %s; nothing was served or deleted; to make this change on "+
-		"purpose, add the setting %s=%s, which counts for one start", c.DataDir(), ErrDropsSafeguard,
-		strings.Join(effects, ", and "), ConsentKey, strings.Join(needed, ",")), restore)
+		"purpose, add the setting %s, which counts for one start", w.dataDir, ErrDropsSafeguard,
+		w.Describe(safeguardKinds...), w.Consent()), w.Restore)
+}
+
+// WithRetentionOf returns the configuration with the static retention of earlier settings. The dynamic values and the
+// settings of a topic take precedence in both, so the two differ only where the static values are in effect.
+func (c *Config) WithRetentionOf(earlier Safeguards) *Config {
+	before := c.WithDynamic(c.cluster, c.node)
+	before.static = maps.Clone(c.static)
+	for key, limit := range earlier.Limits {
+		if key == offsetsRetentionKey && limit == followRecords(earlier.Limits["log.retention.ms"]) {
+			delete(before.static, key)
+		} else {
+			before.static[key] = Setting{Text: strconv.FormatInt(limit, 10)}
+		}
+	}
+	var policy []string
+	if earlier.Compacts {
+		policy = append(policy, "compact")
+	}
+	if earlier.Deletes {
+		policy = append(policy, "delete")
+	}
+	before.static["log.cleanup.policy"] = Setting{Text: strings.Join(policy, ",")}
+	return before
 }

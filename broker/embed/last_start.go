@@ -1,17 +1,18 @@
 package embed
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"syscall"
 
-	"chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/startup"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
-	"chronik.dev/chronik/internal/humanize"
 	"chronik.dev/chronik/internal/vfs"
 )
 
@@ -21,29 +22,40 @@ func hasNeverServed(fsys vfs.FS, dir string) bool {
 	return !datadir.HasNodeState(fsys, dir) || (err == nil && info.Bootstrapping)
 }
 
-// admit records the node's settings in its recovered directory. Node.Run has compared them with those of the last
-// start. If the directory has no record of those, its content must not call for safeguards that the node lacks.
-func (s *server) admit(isNew bool) error {
-	last, damage := config.ReadLastStart(s.host.FS, s.cfg.DataDir())
-	if damage != nil {
-		s.log.Warn("the settings of the last start are unknown", "error", damage)
+// admit judges the node's settings with its recovered directory, and records them there.
+func (s *server) admit(ctx context.Context, isNew bool) error {
+	w, lacksReplicas, err := s.findWeakening(ctx, isNew)
+	if err != nil {
+		return err
 	}
-	// Earlier versions and imports leave no record. The node's file, or Kafka's variables, are then the best evidence.
-	isConfigured := s.cfg.HasFiles() || len(s.cfg.ImageVariables()) > 0
-	if damage != nil || (last == nil && !isNew && !isConfigured) {
-		restore := advice.Command("serve").Flag("--config", config.FilePlaceholder).
-			Flag("--data-dir", s.cfg.DataDir()).
-			Because("the directory does not record its settings, so start the node with its usual ones")
-		if err := s.cfg.RefuseDrops(inferDrops(s.cfg, s.broker), nil, restore); err != nil {
-			return err
-		}
+	// An operator has already ended the backup with a setting of the cluster.
+	if image := s.broker.Image(); image.Archive.Head != "" && !image.NeedsArchive() {
+		w.Drops = slices.DeleteFunc(w.Drops, func(d config.Drop) bool { return d.Kind == config.Backup })
+	}
+	expiring := ""
+	if w.Describe(config.Retention) != "" {
+		expiring = s.broker.DescribeExpiring(w.Earlier, lacksReplicas)
+	}
+	holdReason, err := startup.JudgeSettings(w, expiring)
+	if err != nil {
+		return err
 	}
 	if lacksAuthorizer(s.cfg, s.broker.Image()) {
 		return advice.WithNext(fmt.Errorf("data directory %s: %w: the cluster has ACLs, but authorizer.class.name is not "+
 			"set; nothing was served", s.cfg.DataDir(), config.ErrDropsSafeguard), condition.AuthorizerStep)
 	}
-	err := s.cfg.RecordStart(s.host.FS)
-	if errors.Is(err, syscall.ENOSPC) {
+	if holdReason != "" {
+		s.log.Warn("the settings protect less than before, so deletions go on hold", "cause", holdReason,
+			"undo", w.Restore.String())
+		// The hold must be durable first, because the record ends the comparison with the earlier settings.
+		err = s.broker.HoldDeletions(holdReason)
+	} else if effects := w.Describe(config.Retention); effects != "" && w.IsKnown {
+		s.log.Warn("the retention is shorter than before, but deletes nothing at once", "change", effects)
+	}
+	if err == nil {
+		err = s.cfg.RecordStart(s.host.FS)
+	}
+	if vfs.IsResourceExhausted(err) || errors.Is(err, syscall.ENOSPC) {
 		// A node on a full disk must start, so that an operator can delete records. The earlier record stays in force.
 		s.log.Warn("cannot record the settings in the data directory; the next start tries again", "error", err)
 		return nil
@@ -54,24 +66,47 @@ func (s *server) admit(isNew bool) error {
 	return nil
 }
 
-// inferDrops returns the safeguards that the content of a directory suggests, and that the settings lack.
-func inferDrops(cfg *config.Config, b *broker.Broker) (drops []config.Drop) {
+// findWeakening compares the settings with the best evidence of the earlier ones: the record of the last start, the
+// other brokers, or the content of the directory.
+func (s *server) findWeakening(ctx context.Context, isNew bool) (w config.Weakening, lacksReplicas bool, _ error) {
+	last, damage := config.ReadLastStart(s.host.FS, s.cfg.DataDir())
+	if last != nil {
+		return s.cfg.CompareWithLastStart(s.host.FS, s.cfg.DataDir()), false, nil
+	}
+	if damage != nil {
+		s.log.Warn("the settings of the last start are unknown", "error", damage)
+	} else if w, err := s.broker.CompareWithMembers(ctx); w.IsKnown || err != nil {
+		return w, true, err
+	}
+	// Earlier versions and imports leave no record. The node's file, or Kafka's variables, are then the best evidence.
+	isConfigured := s.cfg.HasFiles() || len(s.cfg.ImageVariables()) > 0
+	if damage != nil || (!isNew && !isConfigured) {
+		w = inferWeakening(s.cfg, s.broker.Image())
+	}
+	return w, false, nil
+}
+
+// inferWeakening returns the safeguards that the content of a directory suggests, and that the settings lack.
+func inferWeakening(cfg *config.Config, image *metadata.Image) config.Weakening {
+	restore := advice.Command("serve").Flag("--config", config.FilePlaceholder).Flag("--data-dir", cfg.DataDir()).
+		Because("the directory does not record its settings, so start the node with its usual ones")
+	has := cfg.Safeguards()
+	w := cfg.FindWeakening(has, nil, restore)
+	w.IsKnown = false
 	add := func(isDropped bool, kind, effect string) {
 		if isDropped {
-			drops = append(drops, config.Drop{Kind: kind, Effect: effect})
+			w.Add(cfg, config.Drop{Kind: kind, Effect: effect})
 		}
 	}
-	image, has := b.Image(), cfg.Safeguards()
 	// A node with an authorizer has not forgotten its settings of access, even if it admits anonymous clients.
 	add(image.NeedsAuthentication() && !has.Authenticates() && !has.Authorizer, config.Authentication,
 		"the cluster has users, but any client would be admitted")
 	add(image.NeedsArchive() && !has.Archive, config.Backup,
 		"the cluster has a backup, which would end without chronik.archive.url")
 	isDefault := func(e config.Entry) bool { return e.Name == "retention.ms" && e.Source == config.DefaultConfig }
-	if slices.ContainsFunc(b.Config().TopicEntries(nil), isDefault) {
-		topics := b.ListTopicsExpiredByDefault()
-		add(len(topics) > 0, config.Retention,
-			"the default of log.retention.ms would delete records of "+humanize.FirstFew(topics, 3))
+	if slices.ContainsFunc(cfg.TopicEntries(nil), isDefault) {
+		w.Earlier.Limits["log.retention.ms"] = -1
+		add(true, config.Retention, "the default of log.retention.ms would apply")
 	}
-	return drops
+	return w
 }

@@ -197,7 +197,9 @@ func checkLock(fsys vfs.FS, dir string) error {
 // openBroker recovers the data directory and opens the audit log. During recovery it keeps reporting its
 // progress. After ctx has ended, it may return while the recovery still runs, and the process must then exit.
 func (s *server) openBroker(ctx context.Context) error {
+	hostname, _ := s.host.Hostname() // an unknown one is not compared
 	options := broker.Options{
+		Hostname:    hostname,
 		DataDir:     s.cfg.DataDir(),
 		Config:      s.cfg,
 		FS:          s.host.FS,
@@ -303,7 +305,7 @@ func (s *server) listenKafka(ctx context.Context, isNew bool) ([]string, error) 
 	}
 	// The broker serves and deletes nothing before its registration. Settings with an unusable address are not
 	// recorded, because a printed start would repeat them.
-	if err := s.admit(isNew); err != nil {
+	if err := s.admit(ctx, isNew); err != nil {
 		return closeAll(err)
 	}
 	endWait := s.attendWait(ctx, sockets)

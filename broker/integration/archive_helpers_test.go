@@ -56,11 +56,11 @@ func startArchiving(t *testing.T, disk vfs.FS, s store.Store, timing archiver.Ti
 	return n
 }
 
-// startWithoutArchive starts a node with the consent not to compare it with the archive.
+// startWithoutArchive starts a node whose store cannot show the archive.
 func startWithoutArchive(t *testing.T, disk vfs.FS, s store.Store) *brokertest.Node {
 	t.Helper()
 	n := newArchiving(t, disk, ArchiveOptions{Store: s, Timing: fastArchive}, "chronik.disk.reserve.bytes=800000000")
-	brokertest.WithoutArchiveCheck(n.Start, n)
+	n.Start()
 	return n
 }
 

@@ -25,8 +25,8 @@ const (
 // DeletionGate decides whether the node may delete data that no client has asked it to delete. Retention, compaction
 // and every expiry ask it first. Three things pause deletion:
 //
-//   - A hold pauses all of it in the whole cluster, from a recovery that may have lost metadata until an operator ends
-//     the hold.
+//   - A hold pauses all of it in the whole cluster, from a possible loss or a doubtful change of the settings until
+//     an operator ends the hold.
 //   - An undelete or a restore pauses retention and offset expiry of one topic, for revealPause.
 //   - An untrusted clock pauses deletion by time on one node.
 //
@@ -155,16 +155,26 @@ func (g *DeletionGate) PendingHold() string {
 
 // Hold puts deletions on hold, with a reason from datadir.DatedHoldReason. It waits for the disk, but not for Raft.
 func (g *DeletionGate) Hold(reason string) error {
-	g.markerMu.Lock()
-	defer g.markerMu.Unlock()
-	if g.PendingHold() != "" || g.meta.Image().DeletionHold == reason {
+	if g.meta.Image().DeletionHold == reason {
 		return nil
 	}
-	if err := datadir.WriteDeletionHold(g.FS, g.Dir.Path(), reason); err != nil {
-		return fmt.Errorf("put deletions on hold: %w", err)
+	return g.HoldAgain(reason)
+}
+
+// HoldAgain is Hold for a node whose metadata may be outdated, so that a hold in there may have ended. After an error,
+// the hold is pending in this process only.
+func (g *DeletionGate) HoldAgain(reason string) error {
+	g.markerMu.Lock()
+	defer g.markerMu.Unlock()
+	if g.PendingHold() != "" {
+		return nil
 	}
+	err := datadir.WriteDeletionHold(g.FS, g.Dir.Path(), reason)
 	g.pending.Store(&reason)
 	tick.Wake(g.wake)
+	if err != nil {
+		return fmt.Errorf("put deletions on hold: %w", err)
+	}
 	return nil
 }
 

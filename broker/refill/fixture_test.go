@@ -30,7 +30,6 @@ type fixture struct {
 	nodes   []*brokertest.Node
 	cluster *brokertest.Cluster // nil for a single node
 
-	isStoreDown bool
 }
 
 var partitionT = []ident.PartitionName{{Topic: "t"}}
@@ -76,17 +75,8 @@ func (f *fixture) must(err error) {
 	}
 }
 
-// start starts the nodes that are down. If the store is down, they get the consent not to wait for it.
+// start starts the nodes that are down.
 func (f *fixture) start() {
-	f.Helper()
-	if f.isStoreDown {
-		brokertest.WithoutArchiveCheck(f.startNodes, f.nodes...)
-		return
-	}
-	f.startNodes()
-}
-
-func (f *fixture) startNodes() {
 	f.Helper()
 	if f.cluster == nil {
 		f.nodes[0].Start()
@@ -168,7 +158,6 @@ func (f *fixture) archive() { time.Sleep(20 * time.Second) }
 
 func (f *fixture) setStoreDown(isDown bool) {
 	f.store.SetFault(nil)
-	f.isStoreDown = isDown
 	if isDown {
 		f.store.SetFault(func(context.Context, store.Operation, string, func() error) error {
 			return errors.New("the store is down")

@@ -81,6 +81,8 @@ func (st *ArchiveStatus) addProblemsOf(n ArchiveNode) {
 	case n.Archive.Error != "" && !condition.Has(n.Conditions, condition.ArchiveFailing):
 		// The node reports a condition only when the error has lasted for a while.
 		st.addProblem(n.ID, n.Archive.Error, advice.Step{})
+	case n.Archive.Partial != "" && !condition.Has(n.Conditions, condition.ArchiveFailing):
+		st.addProblem(condition.ClusterWide, n.Archive.Partial, advice.Step{})
 	}
 	if n.Archive != nil {
 		for _, u := range n.Archive.Unfollowed {

@@ -528,7 +528,6 @@ func (s *site) forgetArchivedOffsets() {
 	s.w.SetStore(world.StoreFailing)
 	start(s)
 	time.Sleep(time.Minute)
-	s.applyPlan("recover --without-archive")
 	s.w.SetStore(world.StoreUp)
 	s.w.Await(func() error { return s.Run("archive take-over --apply").Err() })
 	time.Sleep(150 * time.Second)

@@ -32,7 +32,8 @@ type Report struct {
 	Catalog *Catalog `json:"catalog"`
 
 	Error   string `json:"error,omitempty"`   // the current failure of this node or of the writer
-	Stopped string `json:"stopped,omitempty"` // why no manifest is written until an operator acts
+	Partial string `json:"partial,omitempty"` // names a partition that the newest point lacks
+	Stopped string `json:"stopped,omitempty"` // why no manifest is written
 
 	// Gaps counts how often records were allowed to be removed before they were archived. OpenGaps is the number of
 	// partitions in which the archive has not caught up since.
@@ -125,6 +126,8 @@ func (r *Report) Summary() string {
 		state = "stopped, "
 	} else if r.Error != "" {
 		state = "failing, "
+	} else if r.Partial != "" {
+		return "partial, because " + r.Partial
 	}
 	if r.Catalog == nil && r.Manifest > 0 {
 		return state + "not read yet"

@@ -15,6 +15,8 @@ type TakeOverResult struct {
 	Manifest  uint64 `json:"manifest"`             // the number of the newest manifest; 0 if the store has none
 	ClusterID string `json:"cluster_id,omitempty"` // of the cluster that wrote that manifest
 	AgeMS     int64  `json:"age_ms"`               // of that manifest, by the store's clock
+	// KeepsLogs means that the archive ends with the cluster's newest manifest, so that nothing is uploaded again.
+	KeepsLogs bool `json:"keeps_logs,omitempty"`
 	// LostHistory is the history that the store lacks, or that continues another copy of this cluster.
 	LostHistory HistoryLosses `json:"lost_history,omitzero"`
 	// Newer was archived after the last manifest that the cluster knows. LastPoint is the last point that has it.

@@ -19,6 +19,8 @@ func (a *Archiver) DescribeTopics(topics []*metadata.Topic) []operation.Archived
 		whyUnknown = "the archive has damaged objects"
 	case status.Error != "":
 		whyUnknown = "the backup is failing"
+	case status.Partial != "":
+		whyUnknown = "the backup lacks some partitions"
 	}
 	window := status.Window
 	if window == 0 {

@@ -58,8 +58,12 @@ type Options struct {
 	PlanReads *archive.ReadCount
 	// HadHistory, if it is not nil, reports what this node remembers of a partition apart from the metadata.
 	HadHistory func(ident.TopicPartition) bool
-	// CopyReason, if it is not nil, returns why this node may belong to a copy of the archive's cluster, or "".
-	CopyReason func() string
+	// DescribeMove returns why this node may belong to a copy of the cluster that has committed a head, or "".
+	DescribeMove func(head string) string
+	// Voters returns the node IDs of the controller quorum.
+	Voters func() []int32
+	// IsRecovering reports whether manifests that the metadata does not know may continue the logs.
+	IsRecovering func() bool
 }
 
 // Timing holds the intervals of an Archiver. The zero value means DefaultTiming.
@@ -104,6 +108,7 @@ type Archiver struct {
 	bases atomic.Pointer[map[ident.TopicPartition]int64]
 
 	hasMetDamage atomic.Bool // see checkAfterDamage
+	isCompared   atomic.Bool // see MayWrite
 	keyIDs       []uint64
 	histories    historyExchange
 }
@@ -124,19 +129,6 @@ func New(o Options) *Archiver {
 	a.uploader.pool = archive.NewPackPool()
 	a.health.init(o.Logger)
 	return a
-}
-
-// CheckOriginal returns a StopError if this node may belong to a copy of the cluster that owns the archive. Such a node
-// changes the store only for a take-over, or at the request of another node.
-func (a *Archiver) CheckOriginal() error {
-	if a.CopyReason == nil || a.CopyReason() == "" {
-		return nil
-	}
-	return &StopError{
-		Reason: a.CopyReason() + ", so this cluster may be a copy, and the archive that of its original",
-		Next: "if this is a copy beside its original, give it its own chronik.archive.url first; then take the " +
-			"store with " + takeOverCommand,
-	}
 }
 
 // Gate returns the gate for the node's partition.Env.
@@ -215,7 +207,10 @@ func (a *Archiver) serve(ctx context.Context, request *archiverpb.Request) (r *a
 	case *archiverpb.Request_OpenGate:
 		r.Report = a.gate.open(body.OpenGate)
 	case *archiverpb.Request_Upload:
+		a.isCompared.Store(true)
 		r.Uploaded, err = a.uploader.upload(ctx, body.Upload)
+	case *archiverpb.Request_Place:
+		r.Move = a.DescribeMove(body.Place.GetHead())
 	case *archiverpb.Request_LowDisk:
 		a.histories.noteLowDisk(body.LowDisk.GetNode())
 	case *archiverpb.Request_Flush, *archiverpb.Request_TakeOver, *archiverpb.Request_Check:

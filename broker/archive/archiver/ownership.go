@@ -39,8 +39,8 @@ func foreignManifest(m archive.ListedManifest) error {
 	return &StopError{
 		Reason: fmt.Sprintf("the archive has manifest %d, which this cluster did not write: another cluster or a copy "+
 			"of this one uses the same chronik.archive.url, or this cluster was rolled back", m.Number),
-		Next: "after a rollback, restore the archive to keep its newer records; otherwise give each cluster its own " +
-			"URL, or make this one continue the archive with " + takeOverCommand,
+		Next: "give each cluster its own URL; after a rollback, both branches are kept; to list the archive's newer " +
+			"records, and how to restore them, run " + takeOverCommand,
 		isDisplaced: true,
 	}
 }
@@ -192,9 +192,9 @@ func Adopt(
 }
 
 // TakeOver asks the writer to continue the archive that the store holds, although this cluster did not write its newest
-// manifest, or one of the newest is damaged. The points that are restorable stay so, and every partition is uploaded
-// again. Nothing changes without apply, or if archiving has not stopped. acceptLoss is the number of offsets of history
-// that the take-over loses, or KeepLostHistory.
+// manifest, or one of the newest is damaged. The points that are restorable stay so. Every partition is uploaded again,
+// unless the archive ends with the cluster's head. Nothing changes without apply, or if archiving has not stopped.
+// acceptLoss is the number of offsets of history that the take-over loses, or KeepLostHistory.
 func (a *Archiver) TakeOver(ctx context.Context, apply bool, acceptLoss int64) (*archiverpb.TakenOver, error) {
 	node := a.Controller()
 	if node < 0 {
@@ -231,6 +231,7 @@ func (w *writer) takeOver(
 		return nil, explainWithheld(image, err)
 	}
 	result.LostHistory = histories.listLosses()
+	result.KeepsLogs = a.Highest == a.Number() && endsWithHead(a.Catalog, image)
 	// A recovery has compared the logs with the archive, and has stated its own loss.
 	if r.AcceptLoss != KeepLostHistory {
 		result.LastPoint = a.Summary().Newest.Number

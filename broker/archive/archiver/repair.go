@@ -45,16 +45,24 @@ func (a *Archiver) checkAfterDamage(ctx context.Context) {
 // openNewest reads no manifest if the node has the store's newest one.
 func (a *Archiver) openNewest(ctx context.Context) (*archive.Archive, error) {
 	image := a.Image()
-	if image.Archive.IsAbandoned {
+	openOwn := func() (*archive.Archive, error) {
 		own, err := archive.LoadCatalog(ctx, a.Store, headOf(image.Archive))
 		if err != nil {
 			return nil, err
 		}
 		return &archive.Archive{Catalog: own, Store: a.Store}, nil
 	}
+	if image.Archive.IsAbandoned {
+		return openOwn()
+	}
 	newest, err := archive.NewestManifests(ctx, a.Store)
 	if err != nil {
 		return nil, err
+	}
+	// A cluster that has served after a rollback may have used the offsets and leader epochs of the archive again.
+	if state := image.Archive; state.HasDeparted && state.Head != "" && len(newest) > 0 && !a.IsRecovering() &&
+		archive.IsUnknownManifest(state.Head, state.Writers, newest[0].Name) {
+		return openOwn()
 	}
 	var known *archive.Catalog
 	a.heads.view(func(head, _ *archive.Catalog) {
@@ -135,12 +143,22 @@ func (w *writer) reportRetired(retired []archive.Retired) {
 	}
 }
 
+// endsWithHead reports whether the newest manifest of a catalog is the head of a cluster.
+func endsWithHead(c *archive.Catalog, image *metadata.Image) bool {
+	return image.Archive.Head != "" && c.Head().GetName() == image.Archive.Head
+}
+
 // prepareTakeOver returns the changes of a take-over. After a recovery, a partition that does not serve yet keeps its
 // archived log, from which it is going to be refilled. The changes set retired to what the leaders lack.
 func prepareTakeOver(histories *historyTakeOver, all positions, retired *[]archive.Retired) func(*archive.Draft) {
 	image := histories.image
 	return func(d *archive.Draft) {
 		histories.relist(d)
+		// The leaders continue the logs as after any restart, and report what they lack.
+		if endsWithHead(d.Catalog, image) {
+			d.ForkInPlace()
+			return
+		}
 		if d.ClusterID() == image.ClusterID {
 			*retired = d.RetiredBeyond(all)
 		}

@@ -40,6 +40,9 @@ type Status struct {
 	// once the operation succeeds again.
 	Error    string
 	ErrorAge time.Duration
+	// Partial names a partition that the newest point lacks. The backup of the others continues.
+	Partial    string
+	PartialAge time.Duration
 	// Stopped says why no manifest is written until an operator acts, and Next what to do. Both are empty otherwise.
 	Stopped, Next string
 	// Gaps counts how often retention and compaction were allowed to pass the archive. OpenGaps is the number of
@@ -117,6 +120,10 @@ func (a *Archiver) ListFailures() (all []condition.Condition) {
 		add(condition.ArchiveStopped, condition.ClusterWide, "no backup is written: "+s.Stopped, advice.Text(s.Next))
 	case s.Error != "" && (s.ErrorAge >= 2*a.Timing.Manifest || s.Lag > limit):
 		add(condition.ArchiveFailing, a.NodeID, "the backup is failing: "+s.Error, condition.ArchiveStatusStep)
+	case s.Partial != "" && (s.PartialAge >= 2*a.Timing.Manifest || s.Lag > limit):
+		add(condition.ArchiveFailing, condition.ClusterWide,
+			"the backup continues, but may lack the newest records of some partitions: "+s.Partial,
+			condition.ArchiveStatusStep)
 	case s.Lag > limit:
 		add(condition.ArchiveFailing, condition.ClusterWide,
 			fmt.Sprintf("the backup is more than %v behind the cluster", limit), condition.ArchiveStatusStep)
@@ -144,6 +151,7 @@ type health struct {
 	mu        sync.Mutex
 	isWriter  bool
 	failures  [activities]failure
+	partial   failure // see Status.Partial
 	started   time.Time
 	currentAt time.Time // when the cluster was last known to be in the state of the newest whole point; may be zero
 }
@@ -161,13 +169,32 @@ func (h *health) setWriting(isWriter bool) {
 	defer h.mu.Unlock()
 	h.isWriter = isWriter
 	clear(h.failures[takingPoints:])
+	h.partial = failure{}
+}
+
+// setPartial records which partition the newest point lacks, or "".
+func (h *health) setPartial(missing string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if missing != "" && h.partial.err == nil {
+		h.logger.Warn("the backup continues, but its points are partial", "cause", missing)
+	}
+	h.partial.set(newError(missing))
+}
+
+// newError returns nil for an empty text.
+func newError(text string) error {
+	if text == "" {
+		return nil
+	}
+	return errors.New(text)
 }
 
 // record records the result of an activity. It logs a lasting failure once a minute.
 func (h *health) record(what activity, err error) {
 	h.mu.Lock()
 	previous := h.failures[what]
-	h.setLocked(what, err)
+	h.failures[what].set(err)
 	isDue := err != nil && time.Since(previous.logged) >= time.Minute && !errors.Is(err, errNotWriter)
 	if isDue {
 		h.failures[what].logged = time.Now()
@@ -183,8 +210,8 @@ func (h *health) record(what activity, err error) {
 	}
 }
 
-func (h *health) setLocked(what activity, err error) {
-	switch f := &h.failures[what]; {
+func (f *failure) set(err error) {
+	switch {
 	case err == nil:
 		*f = failure{}
 	case f.err == nil:
@@ -217,6 +244,9 @@ func (h *health) writerStatus() *archiverpb.WriterStatus {
 	if !h.currentAt.IsZero() {
 		s.LagMs = time.Since(h.currentAt).Milliseconds()
 	}
+	if h.partial.err != nil {
+		s.Partial = h.partial.err.Error()
+	}
 	err := cmp.Or(h.failures[writing].err, h.failures[takingPoints].err, h.failures[maintaining].err)
 	if stop, ok := errors.AsType[*StopError](err); ok {
 		s.Stopped, s.Next = stop.Reason, stop.Next
@@ -235,13 +265,12 @@ func (h *health) observeWriter(s *archiverpb.WriterStatus) {
 	if s.LagMs >= 0 {
 		h.currentAt = time.Now().Add(-time.Duration(s.LagMs) * time.Millisecond)
 	}
-	var err error
+	err := newError(s.Error)
 	if s.Stopped != "" {
 		err = &StopError{Reason: s.Stopped, Next: s.Next}
-	} else if s.Error != "" {
-		err = errors.New(s.Error)
 	}
-	h.setLocked(writing, err)
+	h.failures[writing].set(err)
+	h.partial.set(newError(s.Partial))
 }
 
 // fill sets the lag and the errors. sincePoint is the age of the newest whole point, or 0 if none is known.
@@ -251,6 +280,10 @@ func (h *health) fill(s *Status, sincePoint time.Duration) {
 	s.Lag = time.Since(h.currentAt)
 	if h.currentAt.IsZero() {
 		s.Lag = max(time.Since(h.started), sincePoint)
+	}
+	if h.partial.err != nil {
+		s.Partial = h.partial.err.Error()
+		s.PartialAge = time.Since(h.partial.since)
 	}
 	for _, f := range h.failures {
 		if stop, ok := errors.AsType[*StopError](f.err); ok {

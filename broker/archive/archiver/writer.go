@@ -127,7 +127,7 @@ func (w *writer) markDeparture(ctx context.Context) bool {
 
 // loadHead checks that the store continues this cluster's head, and returns the catalog as of that head.
 func (w *writer) loadHead(ctx context.Context) (*archive.Catalog, error) {
-	if err := w.CheckOriginal(); err != nil {
+	if err := w.checkOriginal(ctx); err != nil {
 		return nil, err
 	}
 	state := w.Image().Archive

@@ -303,7 +303,7 @@ func (f *fixture) rollBackAfter(change func()) {
 func (f *fixture) startWithoutStore(n *brokertest.Node) {
 	f.failStore("")
 	defer f.store.SetFault(nil)
-	brokertest.WithoutArchiveCheck(n.Start, n)
+	n.Start()
 }
 
 // A hold may be left from an earlier recovery, so it does not show that the archive's start is this cluster's.

@@ -121,12 +121,12 @@ func (f *fixture) restart() {
 	f.start()
 }
 
-// restartWithoutArchive restarts the nodes with the consent for which they wait if the store has no readable manifest.
+// restartWithoutArchive kills and starts the nodes while the store has no readable manifest.
 func (f *fixture) restartWithoutArchive() {
 	for _, n := range f.nodes {
 		n.Kill()
 	}
-	brokertest.WithoutArchiveCheck(f.start, f.nodes...)
+	f.start()
 }
 
 func (f *fixture) await(what string, holds func() bool) {

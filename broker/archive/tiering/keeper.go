@@ -193,7 +193,7 @@ func (k *Keeper) runRound(ctx context.Context) (hasBacklog bool) {
 		return false
 	}
 	// The archiver reports these failures.
-	if headErr != nil || k.archiver.Status().Stopped != "" || k.archiver.CheckOriginal() != nil {
+	if headErr != nil || !k.archiver.MayWrite() {
 		return false
 	}
 	r := &round{Keeper: k, ctx: ctx, deadline: time.Now().Add(4 * k.archiver.Timing.Point)}

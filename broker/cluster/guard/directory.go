@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/startup"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/tick"
 )
@@ -143,7 +144,7 @@ func (g *Directory) StartProbes(ctx context.Context, handler peer.Handler) error
 	}
 	// A suspended member responds to probes too: other suspended members need its log end to decide whether to resume.
 	g.PeerServer.SetHandler(g.Network, handler)
-	if g.Suspension() != nil {
+	if startup.Decide(startup.Evidence{HasLaterRaftState: g.Suspension() != nil}).Result == startup.Wait {
 		if err := g.awaitRejoinOrResume(ctx); err != nil {
 			return err
 		}

@@ -4,22 +4,42 @@ import (
 	"context"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/startup"
 )
 
-// checkSafeguards refuses a broker that remembers no settings, if its own protect less than those of each broker that
-// responds at the addresses. As a leader it would apply them to the records of the whole cluster.
-func (m *Manager) checkSafeguards(ctx context.Context, addresses []string) error {
+// CompareWithMembers compares the settings of a broker that remembers none with those of the brokers that respond at
+// the addresses. As a leader it would apply them to the records of the whole cluster. The result is the mildest one,
+// because a change of the settings reaches the members one by one.
+func (m *Manager) CompareWithMembers(ctx context.Context, addresses []string) (mildest config.Weakening, _ error) {
 	if last, _ := config.ReadLastStart(m.FS, m.Dir.Path()); last != nil || m.Static.Ignored.HasOnlyRole("controller") {
-		return nil
+		return mildest, nil
 	}
-	var refusal error
+	judge := func(w config.Weakening) startup.Result {
+		return startup.Decide(startup.Evidence{Drops: w.Drops, DeletesAtOnce: true}).Result
+	}
+	isFirst := true
 	for _, p := range m.QueryIdentities(ctx, addresses, m.PeerServer.TLS) {
-		if p.Err != nil || p.ClusterID != m.ClusterID() || p.Cluster == nil || len(p.Cluster.Safeguards) == 0 {
+		isMember := p.Err == nil && p.ClusterID == m.ClusterID() && p.NodeID != m.NodeID
+		if !isMember || p.Cluster == nil || len(p.Cluster.Safeguards) == 0 {
 			continue
 		}
-		if refusal = m.Static.CheckAgainstMember(p.NodeID, p.Cluster.Safeguards); refusal == nil {
-			break
+		w, err := m.Static.CompareWithMember(p.NodeID, p.Cluster.Safeguards)
+		if err != nil {
+			return mildest, err
 		}
+		if isFirst || judge(w) < judge(mildest) {
+			mildest = w
+		}
+		isFirst = false
 	}
-	return refusal
+	return mildest, nil
+}
+
+// checkSafeguards refuses a broker that would open the access to the cluster that it joins.
+func (m *Manager) checkSafeguards(ctx context.Context, addresses []string) error {
+	w, err := m.CompareWithMembers(ctx, addresses)
+	if err == nil {
+		_, err = startup.JudgeSettings(w, "")
+	}
+	return err
 }

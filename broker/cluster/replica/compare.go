@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"chronik.dev/chronik/broker/startup"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/inventory"
 )
@@ -103,9 +104,10 @@ func Decide(a Assignment, s Survey) Decision {
 		evidence.Archive = inventory.ArchiveRead
 		p = inventory.Resolve(evidence, consent)
 	}
+	hasWitness := s.anyInISR(a, func(*Summary) bool { return true })
 	d := Decision{
 		Start: p.Start, End: p.KeptEnd, UsedEnd: p.UsedEnd, Committed: p.Committed,
-		Confirmed:       s.anyInISR(a, func(*Summary) bool { return true }) || s.trustsCleanStop(),
+		Confirmed:       hasWitness || s.trustsCleanStop(),
 		IsLossAccepted:  consent.LostEnd.IsGiven() || (consent.Plan != nil && p.MayLose()),
 		AcceptedBy:      p.AcceptedBy,
 		HolesAcceptedBy: consent.Holes,
@@ -117,7 +119,7 @@ func Decide(a Assignment, s Survey) Decision {
 	// An offline replica does not wait for absent ones if the log is complete without them.
 	mayMissRecords := len(s.Absent) > 0 && !isTrusted && !s.Own.State.IsOffline()
 	// A replica outside the ISR holds more only if this one has lost records, which it then has reported.
-	witnesses := s.listAbsentWitnesses(a, d.Confirmed)
+	witnesses := s.listAwaitedWitnesses(a, hasWitness)
 	needsAbsent := len(witnesses) > 0 || s.Own.Report != NoReport
 	waits := mayMissRecords && (needsAbsent || s.Waited < s.Grace) && !s.isWaitOverridden()
 	handsOver := p.Obstacle == inventory.NoObstacle && p.Leader != s.Own.Node
@@ -169,14 +171,17 @@ func (s *Survey) anyInISR(a Assignment, holds func(*Summary) bool) bool {
 	})
 }
 
-// listAbsentWitnesses returns the absent members of the ISR, if nothing has confirmed this log. Each would reveal
-// that the log is stale, so no time ends the wait for them.
-func (s *Survey) listAbsentWitnesses(a Assignment, isConfirmed bool) []int32 {
+// listAwaitedWitnesses returns the absent members of the ISR, if the replica must wait for one of them. Each would
+// reveal that the log is stale, so no time ends that wait.
+func (s *Survey) listAwaitedWitnesses(a Assignment, hasWitness bool) []int32 {
 	members := a.ISR
 	if s.Own.verifiedEpoch == 0 {
 		members = slices.Concat(members, s.FormerISR)
 	}
-	return slices.DeleteFunc(slices.Clone(s.Absent), func(n int32) bool {
-		return isConfirmed || !slices.Contains(members, n)
-	})
+	absent := slices.DeleteFunc(slices.Clone(s.Absent), func(n int32) bool { return !slices.Contains(members, n) })
+	e := startup.Evidence{IsWitnessSilent: len(absent) > 0 && !hasWitness, StoppedCleanly: s.trustsCleanStop()}
+	if startup.Decide(e).Result != startup.Wait {
+		return nil
+	}
+	return absent
 }

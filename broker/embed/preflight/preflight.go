@@ -19,6 +19,8 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/audit"
 	"chronik.dev/chronik/broker/security/certs"
+	"chronik.dev/chronik/broker/startup"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -47,6 +49,7 @@ type Obstacle struct {
 type Report struct {
 	Obstacles []Obstacle
 	Warnings  []string
+	Holds     []string // what may wait for an operator after the next start
 }
 
 // Add adds an obstacle, unless err is nil.
@@ -83,9 +86,45 @@ func (r *Report) CheckFiles(fsys vfs.FS, cfg *config.Config) {
 	}
 }
 
-// CheckSafeguards checks that the settings keep the safeguards with which a data directory was last served.
+// CheckSafeguards compares the settings with those with which a data directory was last served. Only the node can tell
+// whether a shorter retention deletes at once, so the warning assumes that.
 func (r *Report) CheckSafeguards(fsys vfs.FS, cfg *config.Config, dataDir string) {
-	r.Add(Settings, cfg.CheckLastStart(fsys, dataDir))
+	w := cfg.CompareWithLastStart(fsys, dataDir)
+	certain, err := startup.JudgeSettings(w, "")
+	r.Add(Settings, err)
+	possible, _ := startup.JudgeSettings(w, "records")
+	if possible == "" {
+		return
+	}
+	when := " if that deletes anything at once"
+	if certain != "" {
+		when = ""
+	}
+	r.Holds = append(r.Holds, fmt.Sprintf("%s, so the next start puts deletions on hold%s; to accept the change "+
+		"beforehand, add the setting %s", w.Describe(config.Backup, config.Retention), when, w.Consent()))
+}
+
+// CheckPlace reports what follows for the backup if a data directory has moved.
+func (r *Report) CheckPlace(h host.Host, cfg *config.Config, dataDir string) {
+	if cfg.ArchiveURL() == "" {
+		return
+	}
+	hostname, _ := h.Hostname() // an unknown one is not compared
+	p := startup.FindPlace(h.FS, cfg, dataDir, hostname)
+	// The other voters and the store are not asked, so the evidence is the worst case.
+	e := startup.Evidence{Directory: p.Move, Voters: 1, Archive: startup.Silent, Waited: startup.StorePatience}
+	if p.Move.MayBeCopy() {
+		e.MovedVoters = 1
+	}
+	v := startup.Decide(e)
+	if v.Has(startup.UnprovenCopy) {
+		r.Holds = append(r.Holds, fmt.Sprintf("the data directory %s, so the node starts here only if its store can "+
+			"be read or another node serves", p.DescribeMove()))
+	}
+	if v.Has(startup.CopiedCluster) {
+		r.Holds = append(r.Holds, fmt.Sprintf("the data directory %s; if most voters may be copies, the backup waits "+
+			"for %s", p.DescribeMove(), advice.Command("archive take-over").Switch("--apply").Quoted()))
+	}
 }
 
 func (r *Report) checkListener(name, place string, settings *config.TLS) {

@@ -71,8 +71,9 @@ type Rollback struct {
 type ArchiveHome struct {
 	Store     string `json:"store"` // a digest of chronik.archive.url
 	Directory string `json:"directory"`
-	Machine   string `json:"machine,omitempty"` // a digest of the machine ID
-	Host      string `json:"host,omitempty"`    // of the advertised peer address, if it is a name
+	BirthNS   int64  `json:"birthNs,omitempty"`  // see vfs.FileID
+	Hostname  string `json:"hostname,omitempty"` // of the machine
+	Host      string `json:"host,omitempty"`     // of the advertised peer address, if it is a name
 }
 
 // ReadMarker decodes a marker file of the directory at path into v, and reports whether the file exists.

@@ -43,8 +43,13 @@ func TestStoredUndecidedEndsKeepTheirFields(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, refill)
 	}
 	var home ArchiveHome
-	want := ArchiveHome{"5d1c0e7a9b3f2468", "/var/lib/chronik", "a07c41e9d3b85f62", "node1"}
+	want := ArchiveHome{Store: "5d1c0e7a9b3f2468", Directory: "/var/lib/chronik", Host: "node1"}
 	if _, err := ReadMarker(vfs.OS, sample, ArchiveHomeFile, &home); err != nil || home != want {
+		t.Errorf("got %+v and %v, want %+v", home, err, want)
+	}
+	want.BirthNS = 1799531693000000000
+	want.Hostname = "db1"
+	if _, err := ReadMarker(vfs.OS, sample+"/../place", ArchiveHomeFile, &home); err != nil || home != want {
 		t.Errorf("got %+v and %v, want %+v", home, err, want)
 	}
 }

@@ -31,9 +31,10 @@ disk snapshot, and after chronik.archive.url has changed. It also stops when a n
 finds one of the newest manifests damaged.
 
 This command makes the cluster continue after the newest usable manifest in the store, or begin a new
-archive if the store is empty. All partitions are uploaded again. Older points stay until they leave
-the window, except those from a damaged manifest on. Any other cluster that writes to the archive
-stops doing so. Its archived offsets are safe while it runs, and for one window after that.
+archive if the store is empty. All partitions are uploaded again, unless the archive ends with this
+cluster's own newest manifest, as after a move. Older points stay until they leave the window, except
+those from a damaged manifest on. Any other cluster that writes to the archive stops doing so. Its
+archived offsets are safe while it runs, and for one window after that.
 
 Tiered and undeleted records exist only in the archive. If the store lacks any, the command lists them
 and needs --accept-loss. An object that is offline or needs another key stops the command. To move an
@@ -95,6 +96,11 @@ func describeTakeOver(r operation.TakeOverResult, applied bool) session.Change {
 		if r.ClusterID == "" {
 			c.Detail = "none of its manifests is usable, so a new archive begins"
 		}
+	}
+	if r.KeepsLogs {
+		c.Detail += "; no record is uploaded again"
+	} else if r.ClusterID != "" {
+		c.Detail += "; all partitions are uploaded again"
 	}
 	if n := r.LostHistory.Offsets(); n > 0 {
 		c.Detail += fmt.Sprintf("; %d archived offsets are lost", n)

@@ -31,9 +31,10 @@ func newResumeDeletionCommand(a *output.App) *cobra.Command {
 	var apply bool
 	cmd := &cobra.Command{
 		Use:   "resume-deletion",
-		Short: "End the hold that a recovery has put on deletions",
+		Short: "End the hold on deletions",
 		Long: `A recovery that may have lost metadata can bring back older settings, such as a shorter retention.
-It therefore puts retention, compaction and every other expiry on hold in the whole cluster.
+It therefore puts retention, compaction and every other expiry on hold in the whole cluster. So does
+a node that starts without its backup, or with a shorter retention that would delete records at once.
 
 Without --apply, this command shows what the current settings would delete: the records of each
 topic, the setting that deletes them, and the groups that have not read them. Correct the settings

@@ -2,10 +2,12 @@ package config
 
 import (
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/embed/preflight"
 	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
@@ -35,6 +37,9 @@ func newShowCommand(a *output.App) *cobra.Command {
 properties files. Only settings that were set explicitly are listed, unless you pass --all. --origin
 adds the flag, environment variable or line of a file that each value comes from.
 
+If the data directory is readable, the command also compares the settings with those of its last start.
+It exits with 7 if the node would refuse them, and warns if the node may put deletions on hold.
+
 This command does not contact or start a node. To see the settings of a running node, use 'chronik
 config describe broker ID'.`,
 		Example: `  chronik config show --origin
@@ -45,8 +50,13 @@ config describe broker ID'.`,
 			if err != nil {
 				return err
 			}
-			output.WriteLines(a.Err, append(cfg.Warnings(), cfg.Overrides()...))
-			return showConfig(a, cfg, origin, all)
+			var checked preflight.Report
+			checked.CheckSafeguards(a.Host.FS, cfg, cfg.DataDir())
+			output.WriteLines(a.Err, slices.Concat(cfg.Warnings(), cfg.Overrides(), checked.Holds))
+			if err := showConfig(a, cfg, origin, all); err != nil || len(checked.Obstacles) == 0 {
+				return err
+			}
+			return checked.Obstacles[0].Err
 		},
 	}
 	o.AddFlags(cmd)

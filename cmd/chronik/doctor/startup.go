@@ -106,6 +106,7 @@ func (c *startupCheck) checkNode(h host.Host, settings *config.NodeFiles, d *doc
 		c.CheckFiles(h.FS, cfg)
 		if hasAllSettings {
 			c.CheckSafeguards(h.FS, cfg, dataDir)
+			c.CheckPlace(h, cfg, dataDir)
 		}
 		if !datadir.HasNodeState(h.FS, dataDir) {
 			c.Add(dataDirectory, s.mounts.CheckMounted(dataDir))
@@ -168,7 +169,7 @@ func checkRestart(h host.Host) (notes []string) {
 	for _, o := range c.Obstacles {
 		notes = append(notes, fmt.Sprintf("the service of this host would not start again: %v", o.Err))
 	}
-	return append(notes, c.serviceWarnings...)
+	return slices.Concat(notes, c.Holds, c.serviceWarnings)
 }
 
 // checkAccess returns why the current thread can neither write to the directory of the service nor create it.
@@ -203,7 +204,7 @@ func (c *startupCheck) excuse(cause error, reason string) {
 
 // addTo adds the result to a diagnosis. again is the command that repeats it.
 func (c *startupCheck) addTo(d *doctor.Diagnosis, again advice.Step) {
-	d.Notes = slices.Concat(d.Notes, c.serviceWarnings, c.Warnings)
+	d.Notes = slices.Concat(d.Notes, c.serviceWarnings, c.Warnings, c.Holds)
 	for _, text := range c.unchecked {
 		d.Notes = append(d.Notes, "not checked: "+text)
 		if len(d.Problems) == 0 {

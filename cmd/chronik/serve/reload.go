@@ -82,6 +82,9 @@ func (r *reloader) reload() {
 	for _, o := range checked.Obstacles {
 		r.log.Error("the node would not start again", "error", o.Err)
 	}
+	for _, hold := range checked.Holds {
+		r.log.Warn(hold)
+	}
 	if changed := listChangedKeys(r.running, listValues(cfg)); len(changed) > 0 {
 		r.log.Warn("changed settings need a restart", "keys", strings.Join(changed, ","))
 	}

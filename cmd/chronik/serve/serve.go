@@ -46,8 +46,9 @@ CHRONIKD_RESTORE_CONTINUE_ARCHIVE stand for the flags of a restore.
 In a value, {hostname} stands for the host name up to its first dot, {ordinal} for the number at its
 end, and {ordinal+N} for that number plus N, so that all nodes can share one configuration.
 
-The data directory remembers its settings. A start that would drop authentication, an authorizer, a
-backup or a longer retention is refused, unless the setting chronik.accept.dropping names that.
+The data directory remembers its settings. A start that would drop authentication or an authorizer is
+refused. One that drops the backup, or whose shorter retention would delete records at once, puts
+deletions on hold. The setting chronik.accept.dropping accepts such a change beforehand.
 
 A misspelled key is an error, and the message suggests the closest valid key. In a file, an unknown
 key that may belong to Apache Kafka or a plug-in, such as one that begins with ssl., is ignored with a warning.`,

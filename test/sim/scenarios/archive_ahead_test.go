@@ -42,14 +42,11 @@ func (in *incident) rollBackAll() []*vfstest.Mem {
 	return old
 }
 
-// startWithoutStore starts the nodes during an outage of the store, and accepts that they notice no rollback.
+// startWithoutStore starts the nodes during an outage of the store, so that they notice no rollback.
 func (in *incident) startWithoutStore() {
 	in.w.SetStore(world.StoreFailing)
 	in.Start()
-	time.Sleep(15 * time.Second)
-	_, apply := in.plan("chronik recover --without-archive --bootstrap " + in.Bootstrap())
-	in.w.Must(in.typeIn(apply).Err())
-	time.Sleep(5 * time.Second)
+	time.Sleep(20 * time.Second)
 	in.w.SetStore(world.StoreUp)
 	time.Sleep(20 * time.Second)
 }

@@ -1,22 +1,102 @@
 package scenarios
 
 import (
+	"bytes"
+	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"chronik.dev/chronik/broker/archive/restore"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/exit"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/sim/world"
 )
 
-// moveDirectory renames the data directory of a stopped node, and returns the flags that start the node there.
-func (in *incident) moveDirectory(m *world.Machine) []string {
-	moved := filepath.Join(filepath.Dir(m.DataDir()), "copy")
-	in.w.Must(m.Disk().Rename(m.DataDir(), moved))
-	return []string{"--data-dir", moved}
+// copyDirectory copies the data directory of a stopped node, unless it has a copy already. It returns the flags that
+// start the node there.
+func (in *incident) copyDirectory(m *world.Machine) []string {
+	disk, copied := m.Disk(), filepath.Join(filepath.Dir(m.DataDir()), "copy")
+	if exists, _ := vfs.Exists(disk, copied); exists {
+		return []string{"--data-dir", copied}
+	}
+	for _, name := range disk.Files() {
+		if rest, isInside := strings.CutPrefix(name, m.DataDir()+"/"); isInside {
+			data, err := disk.Bytes(name)
+			in.w.Must(err)
+			in.w.Must(vfs.MkdirAll(disk, filepath.Dir(filepath.Join(copied, rest))))
+			in.w.Must(vfs.WriteFile(disk, filepath.Join(copied, rest), data))
+		}
+	}
+	return []string{"--data-dir", copied}
+}
+
+func TestRenamedDirectoriesContinueBackup(t *testing.T) {
+	runWithArchive(t, func(in *incident) {
+		in.awaitArchive()
+		in.Stop()
+		for _, m := range in.Machines {
+			renamed := filepath.Join(filepath.Dir(m.DataDir()), "renamed")
+			in.w.Must(m.Disk().Rename(m.DataDir(), renamed))
+			m.Start("--data-dir", renamed)
+		}
+		in.AwaitHealthy()
+		in.checkRecords()
+		in.awaitArchive()
+	})
+}
+
+// Whichever node becomes the active controller, the majority decides.
+func TestMostVotersDecideAboutCopy(t *testing.T) {
+	for _, copies := range [][]int{{1}, {2}, {3}, {1, 2}, {1, 3}, {2, 3}} {
+		t.Run(fmt.Sprint(copies), func(t *testing.T) {
+			t.Parallel()
+			clitest.Run(t, 1, func(w *world.World) {
+				in := newIncident(w, 3, archiveSetting)
+				in.awaitArchive()
+				in.crash()
+				for _, id := range copies {
+					in.node(id).Start(in.copyDirectory(in.node(id))...)
+				}
+				in.restart()
+				in.checkRecords()
+				r := in.Run("archive status --wait 30s")
+				if isHeld := strings.Contains(r.Output(), "may be a copy"); isHeld != (len(copies) > 1) || isHeld == (r.Code == 0) {
+					w.Fatalf("with copies on the nodes %v, archive status exits with %d:\n%s", copies, r.Code, r.Output())
+				}
+			})
+		})
+	}
+}
+
+func TestTakeOverOfMovedClusterUploadsNothingTwice(t *testing.T) {
+	runWithArchive(t, func(in *incident) {
+		countPacks := func() int {
+			return len(slices.DeleteFunc(in.w.ArchiveDisk().Files(), func(name string) bool {
+				data, err := in.w.ArchiveDisk().Bytes(name)
+				return err != nil || !bytes.Contains(data, []byte(in.written["orders"][0]))
+			}))
+		}
+		in.awaitArchive()
+		in.Stop()
+		before := countPacks()
+		in.startCopies()
+		in.w.Must(checkContains(in.Run("archive take-over").Output(), "no record is uploaded again"))
+		in.w.Must(checkContains(in.Run("cluster status").Output(), "archive take-over", "--apply"))
+		in.MustRun("archive take-over --apply")
+		in.produce("orders", 3)
+		in.awaitArchive()
+		if after := countPacks(); before == 0 || after != before {
+			in.w.Fatalf("the first record is in %d objects, and was in %d before the take-over", after, before)
+		}
+		in.MustRun("topic restore orders --as copy --apply")
+		in.written["copy"] = in.written["orders"]
+		in.checkRecords()
+		in.w.Must(in.typeIn("archive verify --deep " + world.ArchiveDir).Err())
+	})
 }
 
 func TestCopyLeavesArchiveOfOriginalAlone(t *testing.T) {
@@ -27,7 +107,7 @@ func TestCopyLeavesArchiveOfOriginalAlone(t *testing.T) {
 		before := in.w.ArchiveDisk().Files()
 		flags := map[*world.Machine][]string{}
 		for _, m := range in.Machines {
-			flags[m] = in.moveDirectory(m)
+			flags[m] = in.copyDirectory(m)
 		}
 		start := func() {
 			for _, m := range in.Machines {
@@ -87,7 +167,7 @@ func TestMovedMemberIsNoCopy(t *testing.T) {
 		in.awaitArchive()
 		for _, m := range in.Machines {
 			m.Stop()
-			m.Start(in.moveDirectory(m)...)
+			m.Start(in.copyDirectory(m)...)
 			in.AwaitHealthy()
 			in.produce("orders", 3)
 			in.awaitArchive()

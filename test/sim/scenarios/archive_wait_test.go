@@ -1,14 +1,28 @@
 package scenarios
 
 import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/sim/world"
 )
 
 // In these tests the nodes start while their store cannot show whether they have gone back in time.
+
+// startCopies starts each node on a copy of its data directory, which is a sign that it may be outdated.
+func (in *incident) startCopies() {
+	for _, m := range in.Machines {
+		m.Start(in.copyDirectory(m)...)
+	}
+	time.Sleep(15 * time.Second)
+}
 
 func (in *incident) checkNodesAwaitStore() {
 	in.w.Helper()
@@ -16,18 +30,98 @@ func (in *incident) checkNodesAwaitStore() {
 		if m.IsReady() || !m.IsRunning() {
 			in.w.Fatalf("node %d does not wait for the store:\n%s", m.Number, m.Log())
 		}
-		in.w.Must(checkContains(m.Log(), "waits for its archive", "chronik recover"))
+		in.w.Must(checkContains(m.Log(), "waits for its archive", "is a copy of", "chronik recover"))
 	}
 	in.w.Must(checkContains(in.Run("cluster status").Output(), "waits for the archive: ", "make the store readable"))
 	in.w.Must(checkContains(in.Run("topic list").Output(), "cannot read its archive"))
 }
 
-func TestRollbackIsFoundAfterOutageOfStore(t *testing.T) {
+func TestNodesServeWithoutStore(t *testing.T) {
+	runWithArchive(t, func(in *incident) {
+		manifests, hidden := world.ArchiveDir+"/manifests", world.ArchiveDir+"/unmounted"
+		store := in.w.ArchiveDisk()
+		for _, outage := range []struct{ begin, end func() }{
+			{func() { in.w.SetStore(world.StoreHanging) }, func() { in.w.SetStore(world.StoreUp) }},
+			{func() { in.w.SetStore(world.StoreFailing) }, func() { in.w.SetStore(world.StoreUp) }},
+			// An empty mount point responds, but says nothing about the archive.
+			{func() { in.w.Must(store.Rename(manifests, hidden)) }, func() { in.w.Must(store.Rename(hidden, manifests)) }},
+		} {
+			in.awaitArchive()
+			in.crash()
+			outage.begin()
+			in.restart()
+			in.MustRun("produce orders unchecked --timeout 5s")
+			time.Sleep(time.Minute)
+			in.w.Must(checkContains(in.Run("cluster status").Output(), "degraded", "backup"))
+			outage.end()
+			in.awaitArchive()
+			in.AwaitHealthy()
+			in.checkRecords()
+		}
+	})
+}
+
+func TestRollbackWithoutStoreKeepsBothBranches(t *testing.T) {
+	runWithArchive(t, func(in *incident) {
+		in.rollBackAll()
+		before := in.w.ArchiveDisk().Files()
+		in.w.SetStore(world.StoreHanging)
+		in.Start()
+		in.w.Must(awaitReady(in.Machines))
+		in.MustRun("produce orders unchecked -p 0")
+		// The archive no longer continues these logs, so no plan may append its records to them.
+		in.w.Kill(in.Machines...)
+		in.w.SetStore(world.StoreUp)
+		in.restart()
+		time.Sleep(5 * time.Minute)
+		if after := in.w.ArchiveDisk().Files(); !slices.Equal(before, after) {
+			in.w.Fatalf("the cluster has changed the objects of the archive from\n%q\nto\n%q", before, after)
+		}
+		in.w.Must(checkContains(in.Run("cluster status").Output(), "degraded", "rolled back", "archive take-over"))
+		in.w.Must(checkContains(in.typeIn(in.recoverLine()).Stdout, "The archive is newer", "take-over --bootstrap"))
+		advice := in.Run("archive take-over --apply").Output()
+		restore := regexp.MustCompile(`chronik topic restore .* orders --as (\S+).*`).FindStringSubmatch(advice)
+		if restore == nil {
+			in.w.Fatalf("the take-over does not say how to restore the other branch:\n%s", advice)
+		}
+		in.w.Must(in.typeIn(restore[0] + " --apply").Err())
+		in.written[restore[1]] = in.written["orders"]
+		in.written["orders"] = []string{"unchecked"}
+		in.checkRecords()
+	})
+}
+
+// The two branches have the same offsets in the same leader epoch.
+func TestRefillTakesNothingFromOtherBranch(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 1, archiveSetting)
+		in.Stop()
+		old := in.snapshot()
+		in.restart()
+		in.archiveMore()
+		in.revertTo(old)
+		w.SetStore(world.StoreFailing)
+		in.restart()
+		in.MustRun("produce orders unchecked -p 0")
+		w.SetStore(world.StoreUp)
+		in.Stop()
+		// A node that has lost its marks compares every log with the archive.
+		w.Must(vfs.WriteFile(in.node(1).Disk(), filepath.Join(in.node(1).DataDir(), datadir.RefillFile), []byte("{")))
+		in.restart()
+		in.MustRun("produce orders new -p 0")
+		if missing := in.findMissing("orders"); len(missing) != 9 {
+			w.Fatalf("the logs lack %v, want all nine records of the other branch", missing)
+		}
+	})
+}
+
+func TestCopiesAwaitStore(t *testing.T) {
 	runWithArchive(t, func(in *incident) {
 		in.rollBackAll()
 		for _, state := range []world.StoreState{world.StoreHanging, world.StoreFailing} {
 			in.w.SetStore(state)
-			in.restart()
+			in.startCopies()
 			time.Sleep(2 * time.Minute)
 			in.checkNodesAwaitStore()
 			if state == world.StoreHanging {
@@ -42,26 +136,11 @@ func TestRollbackIsFoundAfterOutageOfStore(t *testing.T) {
 	})
 }
 
-// An empty mount point responds, but says nothing about the archive.
-func TestEmptyStoreHoldsStartupBack(t *testing.T) {
-	runWithArchive(t, func(in *incident) {
-		in.awaitArchive()
-		in.crash()
-		manifests, hidden := world.ArchiveDir+"/manifests", world.ArchiveDir+"/unmounted"
-		in.w.Must(in.w.ArchiveDisk().Rename(manifests, hidden))
-		in.restart()
-		in.checkNodesAwaitStore()
-		in.w.Must(in.w.ArchiveDisk().Rename(hidden, manifests))
-		in.AwaitHealthy()
-		in.checkRecords()
-	})
-}
-
-func TestOperatorStartsNodesWithoutStore(t *testing.T) {
+func TestOperatorStartsCopiesWithoutStore(t *testing.T) {
 	runWithArchive(t, func(in *incident) {
 		in.rollBackAll()
 		in.w.SetStore(world.StoreFailing)
-		in.restart()
+		in.startCopies()
 		in.w.Must(checkContains(in.typeIn(in.recoverLine()).Output(), "cannot read the archive", "--without-archive"))
 		in.checkNodesAwaitStore()
 		in.w.Must(checkContains(in.recover(" --without-archive"), "--accept-loss unknown"))
@@ -69,13 +148,8 @@ func TestOperatorStartsNodesWithoutStore(t *testing.T) {
 		// That consent lasts as long as the outage.
 		time.Sleep(15 * time.Second)
 		in.crash()
-		in.restart()
+		in.startCopies()
 		in.MustRun("produce orders unchecked")
-		in.crash()
-		// The archive no longer continues these logs, so no plan may append its records to them.
-		in.w.SetStore(world.StoreUp)
-		in.restart()
-		in.w.Must(checkContains(in.typeIn(in.recoverLine()).Stdout, "The archive is newer", "take-over --bootstrap"))
 	})
 }
 
@@ -93,21 +167,52 @@ func TestRollingRestartNeedsNoStore(t *testing.T) {
 }
 
 // The data directory and the store may both be on volumes that are not mounted yet.
-func TestEmptyNodeAwaitsStore(t *testing.T) {
+func TestEmptyNodeLeavesLateArchiveAlone(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
 		in := newIncident(w, 1, archiveSetting)
 		in.awaitArchive()
 		in.crash()
-		m := in.node(1)
+		before, m := w.ArchiveDisk().Files(), in.node(1)
 		m.Wipe()
+		checkRefused(w, m, "holds the archive of another cluster")
 		w.SetStore(world.StoreFailing)
 		in.restart()
-		time.Sleep(2 * time.Minute)
-		if m.IsReady() || !m.IsRunning() {
-			w.Fatalf("the empty node does not wait for the store:\n%s", m.Log())
-		}
+		in.MustRun("produce new --create first")
 		w.SetStore(world.StoreUp)
-		w.Await(func() error { return checkContains(m.Log(), "holds the archive of another cluster") })
+		time.Sleep(2 * time.Minute)
+		w.Must(checkContains(in.Run("cluster status").Output(), "degraded", "which this cluster did not write"))
+		if after := w.ArchiveDisk().Files(); !slices.Equal(before, after) {
+			w.Fatalf("the new cluster has changed the objects of the archive from\n%q\nto\n%q", before, after)
+		}
+	})
+}
+
+func TestNewClusterStartsBeforeItsStore(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		w.SetStore(world.StoreFailing)
+		c := w.NewCluster(3, append([]string{archiveSetting}, clitest.Settings...)...)
+		c.Start()
+		w.Must(awaitReady(c.Machines))
+		c.MustRun("produce orders --create first")
+		w.SetStore(world.StoreUp)
+		w.Await(func() error { return c.Run("archive status --wait 30s").Err() })
+	})
+}
+
+func TestPartialBackupNamesItsPartition(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting)
+		in.MustRun("topic create solo -p 3 -r 1")
+		in.awaitArchive()
+		in.node(3).Stop()
+		time.Sleep(2 * time.Minute)
+		status := in.Run("cluster status").Output()
+		w.Must(checkContains(status, "the backup continues, but", "has no leader"))
+		if strings.Contains(status, "is failing") || strings.Contains(status, "s behind") {
+			w.Fatalf("the status blames the whole backup for one partition:\n%s", status)
+		}
 	})
 }

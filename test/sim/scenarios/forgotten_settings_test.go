@@ -48,7 +48,35 @@ func checkRefused(w *world.World, m *world.Machine, texts ...string) {
 	w.Must(checkContains(m.Log(), texts...))
 }
 
-func TestForgottenSettingsAreRefused(t *testing.T) {
+// checkHeld starts a node, and requires that it serves the old record with deletions on hold, for a reason that has
+// the given texts.
+func checkHeld(w *world.World, c *world.Cluster, m *world.Machine, texts ...string) {
+	w.Helper()
+	m.Start()
+	time.Sleep(10 * time.Minute)
+	w.Must(checkContains(c.Run("cluster status").Output(), "deletions are on hold", "cluster resume-deletion"))
+	w.Must(checkContains(c.MustRun("cluster resume-deletion"), texts...))
+	w.Must(checkContains(c.MustRun("consume ledger --from start --until end"), "entry"))
+	c.MustRun("produce notes --create -k key new")
+}
+
+// restartWith restarts a node with other settings.
+func restartWith(m *world.Machine, settings ...string) {
+	m.Stop()
+	m.Settings = settings
+	m.Start()
+}
+
+func checkOldRecordExpires(w *world.World, c *world.Cluster) {
+	w.Helper()
+	c.AwaitHealthy()
+	time.Sleep(10 * time.Minute)
+	if text := c.MustRun("consume ledger --from start --until end"); strings.Contains(text, "entry") {
+		w.Fatalf("the shorter retention has not deleted the old record:\n%s", text)
+	}
+}
+
+func TestForgottenSettingsPutDeletionsOnHold(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"single": 1, "member": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -62,22 +90,102 @@ func TestForgottenSettingsAreRefused(t *testing.T) {
 
 				usual := m.Settings
 				m.Settings = nil
-				checkRefused(w, m, config.ConsentKey+"=backup,retention", "--set log.retention.ms=-1")
-				m.Settings = usual
-				m.Start()
+				checkHeld(w, c, m, "without chronik.archive.url", "log.retention.ms would fall", "records of ledger")
+				w.Must(checkContains(m.Log(), "--set log.retention.ms=-1"))
+				// The hold outlasts the record of the earlier settings.
+				w.Kill(m)
+				checkHeld(w, c, m, "records of ledger")
+				restartWith(m, usual...)
+				w.Await(func() error { return c.Run("cluster resume-deletion --apply").Err() })
 				c.AwaitHealthy()
+				time.Sleep(10 * time.Minute)
 				w.Must(checkContains(c.MustRun("consume ledger --from start --until end"), "entry"))
 
-				m.Stop()
-				m.Settings = []string{usual[1], config.ConsentKey + "=retention"}
-				m.Start()
-				c.AwaitHealthy()
-				m.Stop()
-				m.Settings = append(m.Settings, "log.retention.hours=1")
-				checkRefused(w, m, config.ConsentKey+"=retention:2")
+				for _, m := range c.Machines {
+					restartWith(m, usual[1])
+					w.Must(awaitReady(c.Machines))
+				}
+				checkHeld(w, c, m, "records of ledger")
+				c.MustRun("cluster resume-deletion --apply")
+				checkOldRecordExpires(w, c)
 			})
 		})
 	}
+}
+
+func TestOnlyRetentionThatDeletesAtOnceIsHeld(t *testing.T) {
+	t.Parallel()
+	const year, day = "log.retention.hours=8760", "log.retention.hours=24"
+	for _, test := range []struct {
+		name, command string
+		settings      []string
+		isHeld        bool
+	}{
+		{"younger records", "", []string{year}, false},
+		{"older records", "", []string{day}, true},
+		{"a large limit", "", []string{"log.retention.ms=-1", "log.retention.bytes=1099511627776"}, false},
+		{"a small limit", "", []string{"log.retention.ms=-1", "log.retention.bytes=1"}, true},
+		{"compaction", "", []string{"log.retention.ms=-1", "log.cleanup.policy=compact"}, true},
+		{"a setting of the topic", "topic alter ledger --set retention.ms=-1", []string{day}, false},
+		{"a setting of the cluster", "config set cluster log.retention.ms=-1", []string{day}, false},
+		{"a long window", "", []string{"log.retention.ms=-1", "chronik.archive.retention.ms=86400000"}, false},
+		{"a short window", "", []string{"log.retention.ms=-1", "chronik.archive.retention.ms=60000"}, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			clitest.Run(t, 1, func(w *world.World) {
+				c := startWithOldRecord(w, 1)
+				m := c.Machines[0]
+				c.MustRun("topic alter ledger --set segment.ms=1000")
+				c.MustRun("produce ledger second")
+				if test.command != "" {
+					c.MustRun(test.command)
+				}
+				m.Stop()
+				m.Settings = append(test.settings, m.Settings[1])
+				validation := w.Exec(world.Command{
+					Line: "config show --data-dir " + m.DataDir() + " --set " + strings.Join(m.Settings, " --set "),
+				})
+				w.Must(validation.Err())
+				w.Must(checkContains(validation.Stderr, "on hold if that deletes anything at once"))
+				if test.isHeld {
+					checkHeld(w, c, m, "at once")
+					return
+				}
+				m.Start()
+				c.AwaitHealthy()
+				time.Sleep(10 * time.Minute)
+				w.Must(checkContains(c.MustRun("consume ledger --from start --until end"), "entry"))
+			})
+		})
+	}
+}
+
+func TestAcceptedRetentionIsNotHeld(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := startWithOldRecord(w, 1)
+		m := c.Machines[0]
+		restartWith(m, m.Settings[1], config.ConsentKey+"=retention")
+		checkOldRecordExpires(w, c)
+	})
+}
+
+func TestDroppedAuthorizerIsRefused(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := w.NewCluster(1, append([]string{withoutConsent}, clitest.Settings...)...)
+		m := c.Machines[0]
+		m.Settings = securedArchive[1:]
+		c.Start()
+		c.AwaitHealthy()
+		if r := w.Exec(world.Command{Line: "config show --data-dir " + m.DataDir()}); r.Code != exit.Refused {
+			w.Fatalf("config show exits with %d, want %d:\n%s", r.Code, exit.Refused, r.Output())
+		}
+		m.Stop()
+		m.Settings = nil
+		checkRefused(w, m, "ACLs would not be enforced", config.ConsentKey+"=authorizer")
+	})
 }
 
 // An empty directory remembers nothing, but its node would apply its retention to all replicas as their leader.
@@ -88,23 +196,15 @@ func TestNewDiskKeepsSafeguardsOfCluster(t *testing.T) {
 		m := c.Machines[0]
 		m.Stop()
 		m.Wipe()
-		usual := m.Settings
-		const effect = "log.retention.ms would fall from unlimited"
-		m.Settings = usual[1:]
-		checkRefused(w, m, effect, "give this node the settings of node")
 		// A consent is left from an earlier change, and no member has started yet.
-		m.Settings = []string{usual[1], config.ConsentKey + "=retention"}
+		m.Settings = []string{m.Settings[1], config.ConsentKey + "=retention"}
 		w.Kill(c.Machines[1:]...)
 		time.AfterFunc(10*time.Second, func() {
 			c.Machines[1].Start()
 			c.Machines[2].Start()
 		})
-		checkRefused(w, m, effect, config.ConsentKey+"=retention:2")
-		m.Settings = usual
-		m.Start()
-		c.AwaitHealthy()
-		time.Sleep(10 * time.Minute)
-		w.Must(checkContains(c.MustRun("consume ledger --from start --until end"), "entry"))
+		checkHeld(w, c, m, "log.retention.ms would fall from unlimited")
+		w.Must(checkContains(m.Log(), "give this node the settings of node"))
 	})
 }
 
@@ -128,9 +228,12 @@ func TestOffsetsStayAsLongAsRecords(t *testing.T) {
 			w.Errorf("the offsets of a topic without retention have an expiry:\n%s", text)
 		}
 		m := c.Machines[0]
+		restartWith(m, append(m.Settings, "offsets.retention.minutes=10080")...)
+		c.AwaitHealthy()
+		time.Sleep(2 * time.Minute)
 		m.Stop()
-		m.Settings = append(m.Settings, "offsets.retention.minutes=10080")
-		checkRefused(w, m, "offsets.retention.minutes would fall from unlimited to 10080")
+		m.Settings = append(m.Settings, "offsets.retention.minutes=1")
+		checkHeld(w, c, m, "from 10080 to 1", "the offsets of idle groups")
 	})
 }
 
@@ -155,13 +258,8 @@ func TestSafeguardsAreInferred(t *testing.T) {
 				if strings.Contains(diagnosis, "serve --data-dir") {
 					w.Fatalf("doctor advises a start without settings:\n%s", diagnosis)
 				}
-				usual := m.Settings
 				m.Settings = nil
-				checkRefused(w, m, config.ConsentKey+"=backup,retention", "records of ledger")
-				m.Settings = usual
-				m.Start()
-				c.AwaitHealthy()
-				w.Must(checkContains(c.MustRun("consume ledger --from start --until end"), "entry"))
+				checkHeld(w, c, m, "the cluster has a backup", "records of ledger")
 			})
 		})
 	}

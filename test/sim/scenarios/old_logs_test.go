@@ -87,6 +87,31 @@ func TestStartupFindsOldLogs(t *testing.T) {
 	})
 }
 
+// No member of the ISR remembers the end of the log, but the archive does.
+func TestStartupFindsOldLogsOfAllReplicas(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting)
+		in.MustRun("topic create solo -p 3 -r 3")
+		in.produce("solo", 6)
+		in.Stop()
+		old := in.snapshot()
+		in.restart()
+		in.AwaitHealthy()
+		in.produce("solo", 6)
+		in.awaitArchive()
+		in.Stop()
+		// Only raft/ stays, as on a disk of its own.
+		current := in.snapshot()
+		for i, m := range in.Machines {
+			m.SetDisk(old[i])
+		}
+		in.putBack(current, "raft")
+		in.restart()
+		in.checkSoloRecovers()
+	})
+}
+
 func TestStartupFindsLogsThatLackTopic(t *testing.T) {
 	runWithArchive(t, func(in *incident) {
 		in.Stop()
@@ -120,7 +145,6 @@ func (in *incident) checkLossLasts(partition string) {
 	in.AwaitHealthy()
 }
 
-// A node that has already served without its store does not wait for it.
 func TestOldWALWithoutStoreIsLoss(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
@@ -131,10 +155,6 @@ func TestOldWALWithoutStoreIsLoss(t *testing.T) {
 		in.archiveMore()
 		in.crash()
 		w.SetStore(world.StoreFailing)
-		in.restart()
-		in.recover(" --without-archive")
-		time.Sleep(time.Minute)
-		in.crash()
 		in.putBack(old, "wal", "topics")
 		in.restart()
 		in.MustRun("produce orders new --partition 0 --timeout 10s")

@@ -36,6 +36,7 @@ type Request struct {
 	//	*Request_TakeOver
 	//	*Request_Check
 	//	*Request_LowDisk
+	//	*Request_Place
 	Body          isRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -141,6 +142,15 @@ func (x *Request) GetLowDisk() *LowDisk {
 	return nil
 }
 
+func (x *Request) GetPlace() *Place {
+	if x != nil {
+		if x, ok := x.Body.(*Request_Place); ok {
+			return x.Place
+		}
+	}
+	return nil
+}
+
 type isRequest_Body interface {
 	isRequest_Body()
 }
@@ -173,6 +183,10 @@ type Request_LowDisk struct {
 	LowDisk *LowDisk `protobuf:"bytes,7,opt,name=low_disk,json=lowDisk,proto3,oneof"`
 }
 
+type Request_Place struct {
+	Place *Place `protobuf:"bytes,8,opt,name=place,proto3,oneof"`
+}
+
 func (*Request_CloseGate) isRequest_Body() {}
 
 func (*Request_OpenGate) isRequest_Body() {}
@@ -187,12 +201,15 @@ func (*Request_Check) isRequest_Body() {}
 
 func (*Request_LowDisk) isRequest_Body() {}
 
+func (*Request_Place) isRequest_Body() {}
+
 type Response struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`                        // for OpenGate
 	Uploaded      *Uploaded              `protobuf:"bytes,3,opt,name=uploaded,proto3" json:"uploaded,omitempty"`                    // for Upload
 	TakenOver     *TakenOver             `protobuf:"bytes,4,opt,name=taken_over,json=takenOver,proto3" json:"taken_over,omitempty"` // for TakeOver
+	Move          string                 `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`                            // for Place: why the node may be a copy; empty if nothing suggests that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -253,6 +270,13 @@ func (x *Response) GetTakenOver() *TakenOver {
 		return x.TakenOver
 	}
 	return nil
+}
+
+func (x *Response) GetMove() string {
+	if x != nil {
+		return x.Move
+	}
+	return ""
 }
 
 // CloseGate stops the node's high watermarks.
@@ -376,6 +400,7 @@ type WriterStatus struct {
 	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	Stopped       string                 `protobuf:"bytes,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	Next          string                 `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
+	Partial       string                 `protobuf:"bytes,5,opt,name=partial,proto3" json:"partial,omitempty"` // names a partition that the newest point lacks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -434,6 +459,13 @@ func (x *WriterStatus) GetStopped() string {
 func (x *WriterStatus) GetNext() string {
 	if x != nil {
 		return x.Next
+	}
+	return ""
+}
+
+func (x *WriterStatus) GetPartial() string {
+	if x != nil {
+		return x.Partial
 	}
 	return ""
 }
@@ -799,6 +831,51 @@ func (x *LowDisk) GetNode() int32 {
 	return 0
 }
 
+// Place asks a voter whether its data directory may be a copy.
+type Place struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Head          string                 `protobuf:"bytes,1,opt,name=head,proto3" json:"head,omitempty"` // of the cluster; the node may not have applied it yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Place) Reset() {
+	*x = Place{}
+	mi := &file_archiver_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Place) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Place) ProtoMessage() {}
+
+func (x *Place) ProtoReflect() protoreflect.Message {
+	mi := &file_archiver_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Place.ProtoReflect.Descriptor instead.
+func (*Place) Descriptor() ([]byte, []int) {
+	return file_archiver_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Place) GetHead() string {
+	if x != nil {
+		return x.Head
+	}
+	return ""
+}
+
 // Flush asks the writer to archive a point that is taken after the call.
 type Flush struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -808,7 +885,7 @@ type Flush struct {
 
 func (x *Flush) Reset() {
 	*x = Flush{}
-	mi := &file_archiver_proto_msgTypes[10]
+	mi := &file_archiver_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +897,7 @@ func (x *Flush) String() string {
 func (*Flush) ProtoMessage() {}
 
 func (x *Flush) ProtoReflect() protoreflect.Message {
-	mi := &file_archiver_proto_msgTypes[10]
+	mi := &file_archiver_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +910,7 @@ func (x *Flush) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flush.ProtoReflect.Descriptor instead.
 func (*Flush) Descriptor() ([]byte, []int) {
-	return file_archiver_proto_rawDescGZIP(), []int{10}
+	return file_archiver_proto_rawDescGZIP(), []int{11}
 }
 
 // Check asks the writer to begin reading the whole archive.
@@ -845,7 +922,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_archiver_proto_msgTypes[11]
+	mi := &file_archiver_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +934,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_archiver_proto_msgTypes[11]
+	mi := &file_archiver_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +947,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_archiver_proto_rawDescGZIP(), []int{11}
+	return file_archiver_proto_rawDescGZIP(), []int{12}
 }
 
 // TakeOver asks the writer to continue the archive that is in the store, whichever cluster wrote it.
@@ -884,7 +961,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_archiver_proto_msgTypes[12]
+	mi := &file_archiver_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +973,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_archiver_proto_msgTypes[12]
+	mi := &file_archiver_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +986,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_archiver_proto_rawDescGZIP(), []int{12}
+	return file_archiver_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TakeOver) GetApply() bool {
@@ -937,13 +1014,14 @@ type TakenOver struct {
 	LostHistory   []*archivepb.Position  `protobuf:"bytes,6,rep,name=lost_history,json=lostHistory,proto3" json:"lost_history,omitempty"` // key, start and end of the history that the store lacks
 	Newer         []*NewerRange          `protobuf:"bytes,7,rep,name=newer,proto3" json:"newer,omitempty"`
 	LastPoint     uint64                 `protobuf:"varint,8,opt,name=last_point,json=lastPoint,proto3" json:"last_point,omitempty"` // the newest point, from which a restore brings `newer` back
+	KeepsLogs     bool                   `protobuf:"varint,9,opt,name=keeps_logs,json=keepsLogs,proto3" json:"keeps_logs,omitempty"` // the archive ends with the cluster's head, so nothing is uploaded again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TakenOver) Reset() {
 	*x = TakenOver{}
-	mi := &file_archiver_proto_msgTypes[13]
+	mi := &file_archiver_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1033,7 @@ func (x *TakenOver) String() string {
 func (*TakenOver) ProtoMessage() {}
 
 func (x *TakenOver) ProtoReflect() protoreflect.Message {
-	mi := &file_archiver_proto_msgTypes[13]
+	mi := &file_archiver_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1046,7 @@ func (x *TakenOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenOver.ProtoReflect.Descriptor instead.
 func (*TakenOver) Descriptor() ([]byte, []int) {
-	return file_archiver_proto_rawDescGZIP(), []int{13}
+	return file_archiver_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TakenOver) GetNeeded() bool {
@@ -1027,6 +1105,13 @@ func (x *TakenOver) GetLastPoint() uint64 {
 	return 0
 }
 
+func (x *TakenOver) GetKeepsLogs() bool {
+	if x != nil {
+		return x.KeepsLogs
+	}
+	return false
+}
+
 // NewerRange has the offsets that were archived after the last manifest that the cluster knows.
 type NewerRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1040,7 +1125,7 @@ type NewerRange struct {
 
 func (x *NewerRange) Reset() {
 	*x = NewerRange{}
-	mi := &file_archiver_proto_msgTypes[14]
+	mi := &file_archiver_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1137,7 @@ func (x *NewerRange) String() string {
 func (*NewerRange) ProtoMessage() {}
 
 func (x *NewerRange) ProtoReflect() protoreflect.Message {
-	mi := &file_archiver_proto_msgTypes[14]
+	mi := &file_archiver_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1150,7 @@ func (x *NewerRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewerRange.ProtoReflect.Descriptor instead.
 func (*NewerRange) Descriptor() ([]byte, []int) {
-	return file_archiver_proto_rawDescGZIP(), []int{14}
+	return file_archiver_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NewerRange) GetKey() *archivepb.Key {
@@ -1100,7 +1185,7 @@ var File_archiver_proto protoreflect.FileDescriptor
 
 const file_archiver_proto_rawDesc = "" +
 	"\n" +
-	"\x0earchiver.proto\x12\x13chronik.archiver.v1\x1a\rarchive.proto\"\xa8\x03\n" +
+	"\x0earchiver.proto\x12\x13chronik.archiver.v1\x1a\rarchive.proto\"\xdc\x03\n" +
 	"\aRequest\x12?\n" +
 	"\n" +
 	"close_gate\x18\x01 \x01(\v2\x1e.chronik.archiver.v1.CloseGateH\x00R\tcloseGate\x12<\n" +
@@ -1109,26 +1194,29 @@ const file_archiver_proto_rawDesc = "" +
 	"\x05flush\x18\x04 \x01(\v2\x1a.chronik.archiver.v1.FlushH\x00R\x05flush\x12<\n" +
 	"\ttake_over\x18\x05 \x01(\v2\x1d.chronik.archiver.v1.TakeOverH\x00R\btakeOver\x122\n" +
 	"\x05check\x18\x06 \x01(\v2\x1a.chronik.archiver.v1.CheckH\x00R\x05check\x129\n" +
-	"\blow_disk\x18\a \x01(\v2\x1c.chronik.archiver.v1.LowDiskH\x00R\alowDiskB\x06\n" +
-	"\x04body\"\xcf\x01\n" +
+	"\blow_disk\x18\a \x01(\v2\x1c.chronik.archiver.v1.LowDiskH\x00R\alowDisk\x122\n" +
+	"\x05place\x18\b \x01(\v2\x1a.chronik.archiver.v1.PlaceH\x00R\x05placeB\x06\n" +
+	"\x04body\"\xe3\x01\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x123\n" +
 	"\x06report\x18\x02 \x01(\v2\x1b.chronik.archiver.v1.ReportR\x06report\x129\n" +
 	"\buploaded\x18\x03 \x01(\v2\x1d.chronik.archiver.v1.UploadedR\buploaded\x12=\n" +
 	"\n" +
-	"taken_over\x18\x04 \x01(\v2\x1e.chronik.archiver.v1.TakenOverR\ttakenOver\"<\n" +
+	"taken_over\x18\x04 \x01(\v2\x1e.chronik.archiver.v1.TakenOverR\ttakenOver\x12\x12\n" +
+	"\x04move\x18\x05 \x01(\tR\x04move\"<\n" +
 	"\tCloseGate\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x19\n" +
 	"\blimit_us\x18\x02 \x01(\x03R\alimitUs\"q\n" +
 	"\bOpenGate\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x06R\x05since\x129\n" +
-	"\x06status\x18\x03 \x01(\v2!.chronik.archiver.v1.WriterStatusR\x06status\"i\n" +
+	"\x06status\x18\x03 \x01(\v2!.chronik.archiver.v1.WriterStatusR\x06status\"\x83\x01\n" +
 	"\fWriterStatus\x12\x15\n" +
 	"\x06lag_ms\x18\x01 \x01(\x03R\x05lagMs\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x18\n" +
 	"\astopped\x18\x03 \x01(\tR\astopped\x12\x12\n" +
-	"\x04next\x18\x04 \x01(\tR\x04next\"\x82\x02\n" +
+	"\x04next\x18\x04 \x01(\tR\x04next\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\tR\apartial\"\x82\x02\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04held\x18\x01 \x01(\bR\x04held\x12%\n" +
 	"\x0emetadata_index\x18\x02 \x01(\x04R\rmetadataIndex\x12\x17\n" +
@@ -1158,13 +1246,15 @@ const file_archiver_proto_rawDesc = "" +
 	"\ahistory\x18\x06 \x03(\v2!.chronik.archive.v1.HistoryUploadR\ahistory\x127\n" +
 	"\afurther\x18\a \x03(\v2\x1d.chronik.archiver.v1.UploadedR\afurther\"\x1d\n" +
 	"\aLowDisk\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\x05R\x04node\"\a\n" +
+	"\x04node\x18\x01 \x01(\x05R\x04node\"\x1b\n" +
+	"\x05Place\x12\x12\n" +
+	"\x04head\x18\x01 \x01(\tR\x04head\"\a\n" +
 	"\x05Flush\"\a\n" +
 	"\x05Check\"A\n" +
 	"\bTakeOver\x12\x14\n" +
 	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x1f\n" +
 	"\vaccept_loss\x18\x02 \x01(\x03R\n" +
-	"acceptLoss\"\xa6\x02\n" +
+	"acceptLoss\"\xc5\x02\n" +
 	"\tTakenOver\x12\x16\n" +
 	"\x06needed\x18\x01 \x01(\bR\x06needed\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\tR\astopped\x12\x1a\n" +
@@ -1175,7 +1265,9 @@ const file_archiver_proto_rawDesc = "" +
 	"\flost_history\x18\x06 \x03(\v2\x1c.chronik.archive.v1.PositionR\vlostHistory\x125\n" +
 	"\x05newer\x18\a \x03(\v2\x1f.chronik.archiver.v1.NewerRangeR\x05newer\x12\x1d\n" +
 	"\n" +
-	"last_point\x18\b \x01(\x04R\tlastPoint\"u\n" +
+	"last_point\x18\b \x01(\x04R\tlastPoint\x12\x1d\n" +
+	"\n" +
+	"keeps_logs\x18\t \x01(\bR\tkeepsLogs\"u\n" +
 	"\n" +
 	"NewerRange\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x12\x14\n" +
@@ -1195,7 +1287,7 @@ func file_archiver_proto_rawDescGZIP() []byte {
 	return file_archiver_proto_rawDescData
 }
 
-var file_archiver_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_archiver_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_archiver_proto_goTypes = []any{
 	(*Request)(nil),                 // 0: chronik.archiver.v1.Request
 	(*Response)(nil),                // 1: chronik.archiver.v1.Response
@@ -1207,45 +1299,47 @@ var file_archiver_proto_goTypes = []any{
 	(*Rejection)(nil),               // 7: chronik.archiver.v1.Rejection
 	(*Uploaded)(nil),                // 8: chronik.archiver.v1.Uploaded
 	(*LowDisk)(nil),                 // 9: chronik.archiver.v1.LowDisk
-	(*Flush)(nil),                   // 10: chronik.archiver.v1.Flush
-	(*Check)(nil),                   // 11: chronik.archiver.v1.Check
-	(*TakeOver)(nil),                // 12: chronik.archiver.v1.TakeOver
-	(*TakenOver)(nil),               // 13: chronik.archiver.v1.TakenOver
-	(*NewerRange)(nil),              // 14: chronik.archiver.v1.NewerRange
-	(*archivepb.Position)(nil),      // 15: chronik.archive.v1.Position
-	(*archivepb.Key)(nil),           // 16: chronik.archive.v1.Key
-	(*archivepb.Pack)(nil),          // 17: chronik.archive.v1.Pack
-	(*archivepb.Upload)(nil),        // 18: chronik.archive.v1.Upload
-	(*archivepb.HistoryUpload)(nil), // 19: chronik.archive.v1.HistoryUpload
+	(*Place)(nil),                   // 10: chronik.archiver.v1.Place
+	(*Flush)(nil),                   // 11: chronik.archiver.v1.Flush
+	(*Check)(nil),                   // 12: chronik.archiver.v1.Check
+	(*TakeOver)(nil),                // 13: chronik.archiver.v1.TakeOver
+	(*TakenOver)(nil),               // 14: chronik.archiver.v1.TakenOver
+	(*NewerRange)(nil),              // 15: chronik.archiver.v1.NewerRange
+	(*archivepb.Position)(nil),      // 16: chronik.archive.v1.Position
+	(*archivepb.Key)(nil),           // 17: chronik.archive.v1.Key
+	(*archivepb.Pack)(nil),          // 18: chronik.archive.v1.Pack
+	(*archivepb.Upload)(nil),        // 19: chronik.archive.v1.Upload
+	(*archivepb.HistoryUpload)(nil), // 20: chronik.archive.v1.HistoryUpload
 }
 var file_archiver_proto_depIdxs = []int32{
 	2,  // 0: chronik.archiver.v1.Request.close_gate:type_name -> chronik.archiver.v1.CloseGate
 	3,  // 1: chronik.archiver.v1.Request.open_gate:type_name -> chronik.archiver.v1.OpenGate
 	6,  // 2: chronik.archiver.v1.Request.upload:type_name -> chronik.archiver.v1.Upload
-	10, // 3: chronik.archiver.v1.Request.flush:type_name -> chronik.archiver.v1.Flush
-	12, // 4: chronik.archiver.v1.Request.take_over:type_name -> chronik.archiver.v1.TakeOver
-	11, // 5: chronik.archiver.v1.Request.check:type_name -> chronik.archiver.v1.Check
+	11, // 3: chronik.archiver.v1.Request.flush:type_name -> chronik.archiver.v1.Flush
+	13, // 4: chronik.archiver.v1.Request.take_over:type_name -> chronik.archiver.v1.TakeOver
+	12, // 5: chronik.archiver.v1.Request.check:type_name -> chronik.archiver.v1.Check
 	9,  // 6: chronik.archiver.v1.Request.low_disk:type_name -> chronik.archiver.v1.LowDisk
-	5,  // 7: chronik.archiver.v1.Response.report:type_name -> chronik.archiver.v1.Report
-	8,  // 8: chronik.archiver.v1.Response.uploaded:type_name -> chronik.archiver.v1.Uploaded
-	13, // 9: chronik.archiver.v1.Response.taken_over:type_name -> chronik.archiver.v1.TakenOver
-	4,  // 10: chronik.archiver.v1.OpenGate.status:type_name -> chronik.archiver.v1.WriterStatus
-	15, // 11: chronik.archiver.v1.Report.moved:type_name -> chronik.archive.v1.Position
-	16, // 12: chronik.archiver.v1.Report.removed:type_name -> chronik.archive.v1.Key
-	7,  // 13: chronik.archiver.v1.Upload.rejections:type_name -> chronik.archiver.v1.Rejection
-	16, // 14: chronik.archiver.v1.Rejection.key:type_name -> chronik.archive.v1.Key
-	17, // 15: chronik.archiver.v1.Uploaded.pack:type_name -> chronik.archive.v1.Pack
-	18, // 16: chronik.archiver.v1.Uploaded.uploads:type_name -> chronik.archive.v1.Upload
-	19, // 17: chronik.archiver.v1.Uploaded.history:type_name -> chronik.archive.v1.HistoryUpload
-	8,  // 18: chronik.archiver.v1.Uploaded.further:type_name -> chronik.archiver.v1.Uploaded
-	15, // 19: chronik.archiver.v1.TakenOver.lost_history:type_name -> chronik.archive.v1.Position
-	14, // 20: chronik.archiver.v1.TakenOver.newer:type_name -> chronik.archiver.v1.NewerRange
-	16, // 21: chronik.archiver.v1.NewerRange.key:type_name -> chronik.archive.v1.Key
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	10, // 7: chronik.archiver.v1.Request.place:type_name -> chronik.archiver.v1.Place
+	5,  // 8: chronik.archiver.v1.Response.report:type_name -> chronik.archiver.v1.Report
+	8,  // 9: chronik.archiver.v1.Response.uploaded:type_name -> chronik.archiver.v1.Uploaded
+	14, // 10: chronik.archiver.v1.Response.taken_over:type_name -> chronik.archiver.v1.TakenOver
+	4,  // 11: chronik.archiver.v1.OpenGate.status:type_name -> chronik.archiver.v1.WriterStatus
+	16, // 12: chronik.archiver.v1.Report.moved:type_name -> chronik.archive.v1.Position
+	17, // 13: chronik.archiver.v1.Report.removed:type_name -> chronik.archive.v1.Key
+	7,  // 14: chronik.archiver.v1.Upload.rejections:type_name -> chronik.archiver.v1.Rejection
+	17, // 15: chronik.archiver.v1.Rejection.key:type_name -> chronik.archive.v1.Key
+	18, // 16: chronik.archiver.v1.Uploaded.pack:type_name -> chronik.archive.v1.Pack
+	19, // 17: chronik.archiver.v1.Uploaded.uploads:type_name -> chronik.archive.v1.Upload
+	20, // 18: chronik.archiver.v1.Uploaded.history:type_name -> chronik.archive.v1.HistoryUpload
+	8,  // 19: chronik.archiver.v1.Uploaded.further:type_name -> chronik.archiver.v1.Uploaded
+	16, // 20: chronik.archiver.v1.TakenOver.lost_history:type_name -> chronik.archive.v1.Position
+	15, // 21: chronik.archiver.v1.TakenOver.newer:type_name -> chronik.archiver.v1.NewerRange
+	17, // 22: chronik.archiver.v1.NewerRange.key:type_name -> chronik.archive.v1.Key
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_archiver_proto_init() }
@@ -1261,6 +1355,7 @@ func file_archiver_proto_init() {
 		(*Request_TakeOver)(nil),
 		(*Request_Check)(nil),
 		(*Request_LowDisk)(nil),
+		(*Request_Place)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1268,7 +1363,7 @@ func file_archiver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_archiver_proto_rawDesc), len(file_archiver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
