@@ -16,9 +16,9 @@ import (
 	"chronik.dev/chronik/internal/ident"
 )
 
-// If the logs go back in time without raft/, the metadata knows the newest manifest. If that happens to all members of an
-// ISR, no node remembers the end of their log. A node therefore compares its logs with the archive's catalog before it
-// registers. What that comparison misses becomes a possible loss as soon as a leader reads the catalog for its uploads.
+// If the logs go back in time without raft/, the metadata knows the newest manifest. If that happens to a whole ISR, no
+// node remembers the end of its log. A node therefore compares its logs with the archive's catalog before it registers.
+// What that comparison misses becomes a possible loss as soon as a leader reads the catalog for its uploads.
 
 // findShortLog looks for a member of an ISR on this node that the archive continues. If the catalog cannot be read, it
 // finds nothing.

@@ -172,7 +172,7 @@ func consentList(k *Key) {
 	}
 }
 
-// Weakening is how the settings of a start protect less than earlier ones. Package startup decides what follows from it.
+// Weakening is how the settings of a start protect less than earlier ones. Package startup decides what follows.
 type Weakening struct {
 	Drops   []Drop // those that ConsentKey does not accept
 	Earlier Safeguards

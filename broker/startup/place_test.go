@@ -58,7 +58,7 @@ func TestOnlyACopyLeavesAnOriginal(t *testing.T) {
 	}{
 		{"renamed", os.Rename, false},
 		{"linked", os.Symlink, false},
-		{"renamed, with an empty mount point", renameAnd(func(from string) error { return os.Mkdir(from, 0o700) }), false},
+		{"renamed, with a mount point", renameAnd(func(from string) error { return os.Mkdir(from, 0o700) }), false},
 		{"renamed, with another node in its place", renameAnd(createDirectory), false},
 		{"copied", func(from, to string) error { return os.CopyFS(to, os.DirFS(from)) }, true},
 	} {

@@ -13,7 +13,8 @@ func JudgeSettings(w config.Weakening, expiring string) (holdReason string, _ er
 	case v.Has(OpenAccess):
 		return "", w.Refuse()
 	case v.Has(ShorterRetention):
-		return fmt.Sprintf("%s; that would delete %s at once", w.Describe(config.Backup, config.Retention), expiring), nil
+		effects := w.Describe(config.Backup, config.Retention)
+		return fmt.Sprintf("%s; that would delete %s at once", effects, expiring), nil
 	case v.Has(DroppedBackup):
 		return w.Describe(config.Backup), nil
 	}

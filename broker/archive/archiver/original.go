@@ -15,8 +15,8 @@ import (
 // compared the cluster with the archive. Until then, the archive may be that of an original or of a later branch.
 func (a *Archiver) MayWrite() bool { return a.isCompared.Load() && a.Status().Stopped == "" }
 
-// checkOriginal asks the voters where they run. It returns a StopError if the cluster may be a copy of the one that owns
-// the archive.
+// checkOriginal asks the voters where they run. It returns a StopError if the cluster may be a copy of the one that
+// owns the archive.
 func (w *writer) checkOriginal(ctx context.Context) error {
 	head, voters := w.Image().Archive.Head, w.Voters()
 	if head == "" {

@@ -64,7 +64,8 @@ func TestMostVotersDecideAboutCopy(t *testing.T) {
 				in.restart()
 				in.checkRecords()
 				r := in.Run("archive status --wait 30s")
-				if isHeld := strings.Contains(r.Output(), "may be a copy"); isHeld != (len(copies) > 1) || isHeld == (r.Code == 0) {
+				isHeld := strings.Contains(r.Output(), "may be a copy")
+				if isHeld != (len(copies) > 1) || isHeld == (r.Code == 0) {
 					w.Fatalf("with copies on the nodes %v, archive status exits with %d:\n%s", copies, r.Code, r.Output())
 				}
 			})

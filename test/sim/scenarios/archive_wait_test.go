@@ -44,7 +44,10 @@ func TestNodesServeWithoutStore(t *testing.T) {
 			{func() { in.w.SetStore(world.StoreHanging) }, func() { in.w.SetStore(world.StoreUp) }},
 			{func() { in.w.SetStore(world.StoreFailing) }, func() { in.w.SetStore(world.StoreUp) }},
 			// An empty mount point responds, but says nothing about the archive.
-			{func() { in.w.Must(store.Rename(manifests, hidden)) }, func() { in.w.Must(store.Rename(hidden, manifests)) }},
+			{
+				func() { in.w.Must(store.Rename(manifests, hidden)) },
+				func() { in.w.Must(store.Rename(hidden, manifests)) },
+			},
 		} {
 			in.awaitArchive()
 			in.crash()
