@@ -135,9 +135,13 @@ func Command(a *output.App, cluster ClusterDoctor) *cobra.Command {
 			case selectsStoppedCluster(a.Host.FS, paths):
 				return o.runOnStoppedCluster(cmd.Context(), a, paths)
 			}
-			return o.WithTarget(a, paths[0], func(target *walinspect.Target, bar *output.Progress) error {
+			err := o.WithTarget(a, paths[0], func(target *walinspect.Target, bar *output.Progress) error {
 				return o.run(cmd.Context(), a, target, bar)
 			})
+			if errors.Is(err, vfs.ErrLocked) {
+				return o.explainLock(cmd.Context(), a, paths[0])
+			}
+			return err
 		},
 	}
 	cluster.AddFlags(cmd)

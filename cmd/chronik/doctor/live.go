@@ -15,8 +15,10 @@ import (
 	"chronik.dev/chronik/cmd/chronik/cli/inspect"
 	"chronik.dev/chronik/cmd/chronik/cli/localnode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
+	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/host"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/walinspect"
 	"chronik.dev/chronik/walinspect/doctor"
 	kafkadoctor "chronik.dev/chronik/walinspect/kafka/doctor"
@@ -70,6 +72,24 @@ func (o *doctorOptions) addClusterProblems(
 		result.Next = status.RecoverStep()
 	}
 	return result
+}
+
+// lockHolderTimeout limits the question to a node that the operator has not asked to examine.
+const lockHolderTimeout = 3 * time.Second
+
+// explainLock returns the error for a directory that is in use. A stop would not help a node that waits, so the error
+// has the node's first problem instead of that advice.
+func (o *doctorOptions) explainLock(ctx context.Context, a *output.App, path string) error {
+	ctx, cancel := context.WithTimeout(ctx, lockHolderTimeout)
+	defer cancel()
+	o.Live = true
+	return o.WithTarget(a, path, func(target *walinspect.Target, _ *output.Progress) error {
+		err := fmt.Errorf("data directory %s: %w", path, vfs.ErrLocked)
+		if found := o.addClusterProblems(ctx, a.Host, target, &doctor.Diagnosis{}).ClusterProblems; len(found) > 0 {
+			err = fmt.Errorf("%w; its node reports: %s", err, found[0].Text)
+		}
+		return advice.WithNext(err, target.DoctorCommand().Because("to examine it while it runs"))
+	})
 }
 
 // askKafka adds the problems of a running cluster of Apache Kafka, or says that they are unknown.

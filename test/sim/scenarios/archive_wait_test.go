@@ -34,6 +34,8 @@ func (in *incident) checkNodesAwaitStore() {
 	}
 	in.w.Must(checkContains(in.Run("cluster status").Output(), "waits for the archive: ", "make the store readable"))
 	in.w.Must(checkContains(in.Run("topic list").Output(), "cannot read its archive"))
+	diagnosis := in.w.Exec(world.Command{Line: "doctor " + in.copyDirectory(in.node(1))[1]})
+	in.w.Must(checkContains(diagnosis.Output(), "waits for the archive", "--live"))
 }
 
 func TestNodesServeWithoutStore(t *testing.T) {
