@@ -9,6 +9,9 @@
 // directories must pass verification. A failing run keeps the directories and prints the command that repeats the
 // round.
 //
+// Until a fault has destroyed something, the cluster must also become healthy and continue its backup after every
+// round, without any command.
+//
 // With --pairs, a share group also runs. It must skip no record, and deliver none after a confirmed acceptance.
 //
 // Each round prints one line of JSON, in which silent_ms is the longest time that a partition acknowledged nothing. If
@@ -49,6 +52,7 @@ type options struct {
 	network      bool
 	tls          bool
 	pairs        bool
+	archive      bool
 	disk         string
 	restores     int
 	restoreTimes int
@@ -70,6 +74,7 @@ func main() {
 		strings.Join(faultNames(networkFaults), ", ")+"; needs root and iproute2")
 	flag.BoolVar(&o.pairs, "pairs", false,
 		"draw two faults for each round, while replicas are reassigned and records are deleted and compacted")
+	flag.BoolVar(&o.archive, "archive", false, "archive the cluster to a directory")
 	flag.BoolVar(&o.tls, "tls", false, "use TLS between the nodes")
 	flag.DurationVar(&o.pauseMax, "pause-max", 30*time.Second, "longest time for which a node is stopped with SIGSTOP")
 	flag.DurationVar(&o.calmMax, "calm-max", 1500*time.Millisecond, "longest time without a fault before a round")
@@ -172,6 +177,9 @@ func (p *program) repeatInstructions() string {
 	}
 	if o.restoreTimes > 0 {
 		line += fmt.Sprint(" --restore-times ", o.restoreTimes, " --calm-max ", o.calmMax)
+	}
+	if o.archive {
+		line += " --archive"
 	}
 	if o.tls {
 		line += " --tls"

@@ -107,7 +107,7 @@ func (p *program) initConfig() ([]byte, error) {
 		settings = slices.Concat(settings,
 			[]string{"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3"})
 	}
-	if o.restores+o.restoreTimes > 0 {
+	if o.hasArchive() {
 		settings = slices.Concat(settings, []string{"chronik.archive.url=" + o.archiveDir()})
 		err = errors.Join(err, os.MkdirAll(o.archiveDir(), 0o755))
 	}

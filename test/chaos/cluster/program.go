@@ -52,10 +52,11 @@ type program struct {
 	timeline *timeline          // nil without --restore-times
 	loads    int                // the number of loads started so far
 
-	ackGaps   map[string][]time.Duration // by fault
-	originals originals
-	compared  int
-	stalled   bool // a partition stalled, so the directories are kept
+	ackGaps      map[string][]time.Duration // by fault
+	originals    originals
+	compared     int
+	hasDestroyed bool // a destructive fault has been injected
+	stalled      bool // a partition stalled, so the directories are kept
 }
 
 // member is a node together with its state in this run.
@@ -218,6 +219,7 @@ func (p *program) runRound(ctx context.Context) error {
 	began := time.Now()
 	end := p.watchForStall()
 	defer end()
+	p.hasDestroyed = p.hasDestroyed || f.isDestructive()
 	victims, err := f.inject(ctx, p)
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.name, err)
@@ -243,7 +245,7 @@ func (p *program) runRound(ctx context.Context) error {
 		p.stalled = true
 		fmt.Println("cluster: diagnostics of the stall are in", kept)
 	}
-	if err := p.checkRecords(ctx); err != nil {
+	if err := errors.Join(p.checkRecords(ctx), p.checkUnattended()); err != nil {
 		return fmt.Errorf("after %s of %s: %w", f.name, victims, err)
 	}
 	if p.round%p.options.every == 0 {

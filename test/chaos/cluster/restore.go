@@ -27,6 +27,8 @@ import (
 
 const chainTopic = "chain"
 
+func (o *options) hasArchive() bool { return o.archive || o.restores+o.restoreTimes > 0 }
+
 func (o *options) archiveDir() string { return filepath.Join(o.dir, "archive") }
 
 // record is a record of the original cluster.
