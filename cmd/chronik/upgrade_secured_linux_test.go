@@ -25,9 +25,9 @@ type steadyProducer struct {
 	stop         func() // returns after the last acknowledgement
 }
 
-func startSteadyProducer(t *testing.T, seeds []string) *steadyProducer {
-	client, err := newClient(strings.Join(seeds, ","), kgo.RequiredAcks(kgo.AllISRAcks()),
-		kgo.SASL(scram.Auth{User: "app", Pass: hush + "-password"}.AsSha512Mechanism()))
+func startSteadyProducer(t *testing.T, seeds []string, options ...kgo.Opt) *steadyProducer {
+	client, err := newClient(strings.Join(seeds, ","), append(options, kgo.RequiredAcks(kgo.AllISRAcks()),
+		kgo.SASL(scram.Auth{User: "app", Pass: hush + "-password"}.AsSha512Mechanism()))...)
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -53,6 +53,19 @@ func (p *steadyProducer) awaitProgress(when string) {
 	p.t.Helper()
 	before := p.acknowledged.Load()
 	testenv.Eventually(p.t, "an acknowledgement "+when, func() bool { return p.acknowledged.Load() > before+1 })
+}
+
+// checkOrders compares the topic with what a stopped producer has had acknowledged.
+func (s *securedSite) checkOrders(producer *steadyProducer) {
+	var want []string
+	for i := range producer.acknowledged.Load() {
+		want = append(want, fmt.Sprint(i))
+	}
+	got := strings.Fields(s.asAdmin("consume orders --until-end"))
+	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		s.t.Errorf("the topic has %d records, want each of the %d acknowledged ones once", len(got), len(want))
+	}
+	s.t.Logf("%d records were acknowledged", len(want))
 }
 
 // roll does a rolling restart as the manual says. The producer must advance without each node, and after its start.
@@ -115,15 +128,7 @@ func testSecuredUpgrade(t *testing.T, hasPeerTLS bool) {
 	producer.awaitProgress("after the upgrade")
 	producer.stop()
 
-	var want []string
-	for i := range producer.acknowledged.Load() {
-		want = append(want, fmt.Sprint(i))
-	}
-	got := strings.Fields(s.asAdmin("consume orders --until-end"))
-	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-		t.Errorf("the topic has %d records, want each of the %d acknowledged ones once", len(got), len(want))
-	}
-	t.Logf("%d records were acknowledged", len(want))
+	s.checkOrders(producer)
 	for _, n := range s.Nodes {
 		s.checkKafkaPort(n)
 		s.checkAdminPort(n, "http")
