@@ -59,6 +59,10 @@ func (s *simulation) checkAtRest() {
 	}
 	s.reportViolations()
 	s.consents.expire()
+	for _, c := range s.sites {
+		s.checkBackup(c)
+		c.operatorCause = ""
+	}
 }
 
 // finish is the end of every script. It checks the trash, every replica, the files and the archive.

@@ -48,8 +48,9 @@ type disaster struct {
 	archived  remains            // the part of them that the nodes can read in the archive when they start
 	commits   map[commitKey]bool // see readCommits
 	// storeFault is "start" or "apply" if the store fails for a while from then on.
-	storeFault string
-	absent     []*world.Machine // see restartAbsent
+	storeFault  string
+	otherBranch otherBranch
+	absent      []*world.Machine // see restartAbsent
 
 	lost            []*world.Machine // the nodes that the operator has declared lost
 	peers           string           // the list with which `recover` has said to start empty nodes, or ""
@@ -106,6 +107,7 @@ func (s *simulation) strike(a arguments) {
 	d.noteVotes()
 	terms := d.readTerms()
 	if d.damage() {
+		c.allowOperator("a disaster")
 		c.reportPast()
 		if len(s.topicsWithHistory()) > 0 {
 			pastHistory.report()
@@ -123,6 +125,7 @@ func (s *simulation) strike(a arguments) {
 	}
 	s.stopClients(nil) // the outcome of each write must be final before it is judged
 	d.acceptLosses()
+	d.checkBranchIsReported()
 	if s.strikesSoon = d.has("next:soon"); s.strikesSoon {
 		s.checkTopicFacts()
 		s.locked(d.checkNewOffsets)
@@ -134,6 +137,7 @@ func (s *simulation) strike(a arguments) {
 	}
 	s.checkAtRest()
 	s.locked(d.checkNewOffsets)
+	d.checkBranchIsKept()
 	d.checkAgreement()
 	s.settle()
 	c.mayTakeOverArchive = false
@@ -285,6 +289,7 @@ func (d *disaster) readRemains() {
 	d.remains = remains{}
 	if d.site.hasArchive {
 		d.readArchive(d.remains)
+		d.notePoint()
 	}
 	for id, p := range d.remains {
 		d.archived[id] = &partitionRemains{copies: maps.Clone(p.copies)}
@@ -315,14 +320,16 @@ func (d *disaster) readRemains() {
 	}
 }
 
-// breakStoreAt lets the store fail for half a minute, if the damage asks for that at this moment.
+const storeFaultTime = 30 * time.Second
+
+// breakStoreAt lets the store fail for a while, if the damage asks for that at this moment.
 func (d *disaster) breakStoreAt(moment string) {
 	if d.storeFault != moment {
 		return
 	}
 	d.storeFault = ""
 	d.SetStore(world.StoreFailing)
-	time.AfterFunc(30*time.Second, func() { d.SetStore(world.StoreUp) })
+	time.AfterFunc(storeFaultTime, func() { d.SetStore(world.StoreUp) })
 	storeFailed.report()
 }
 

@@ -64,7 +64,7 @@ func (s *simulation) crash(end func(...*world.Machine), nodes string) {
 func (s *simulation) healUnattended(arguments) {
 	s.endFaults()
 	for _, c := range s.sites {
-		s.require("the cluster needs an operator", world.Retry(4*selfHealingTime, func() error {
+		s.require("the cluster needs an operator", world.Retry(unattendedTime, func() error {
 			return c.Run("cluster status").Err()
 		}))
 	}
@@ -147,6 +147,7 @@ func (s *simulation) wipeDisk(m *world.Machine, _ arguments) {
 	if c := s.siteOf(m); len(c.Machines) > 1 && c.mayDamage(m) {
 		s.endNodes(s.CutPower, m)
 		m.Wipe()
+		c.allowOperator("the loss of a disk")
 		c.past[pastReplacement] = true
 	} else {
 		skip("no intact copy would be certain to remain")
@@ -194,6 +195,7 @@ func (s *simulation) corruptFile(m *world.Machine, a arguments) {
 		s.readNewLosses(m) // those of earlier disasters
 	}
 	s.Must(m.Disk().Flip(name, int64(position), 4))
+	c.allowOperator("corruption")
 	if isAlone {
 		s.endDiskFaults(m)
 		s.SetStore(world.StoreUp)

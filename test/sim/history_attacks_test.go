@@ -55,7 +55,7 @@ func (s *simulation) restartWithoutStore(a arguments) {
 	time.Sleep(3 * localRetention)
 	s.checkHistory()
 	s.restartAll(s.lastSite())
-	s.startWithoutArchive(s.lastSite())
+	s.awaitReady(s.lastSite())
 	s.readOld(s.topicsWithHistory()...)
 	storeOutage.report()
 }
@@ -75,6 +75,7 @@ func (s *simulation) damageHistory(t *topic, a arguments) {
 	content, err := disk.Bytes(name)
 	s.Must(err)
 	s.Tracef("damage %s", name)
+	c.allowOperator("the damage of a history pack")
 	const spare = "/spare-pack"
 	s.Must(disk.Rename(name, spare))
 	lot := s.Rand.Int()
@@ -183,6 +184,7 @@ func (s *simulation) takeArchiveBack(c *site) {
 	s.awaitStatus(c, "chronik archive take-over")
 	s.readOld(s.topicsWithHistory()...)
 	c.mayTakeOverArchive = true
+	c.allowOperator("the loss of the archive's head")
 	s.check()
 	c.mayTakeOverArchive = false
 	s.awaitArchive(c)
@@ -255,8 +257,7 @@ func (s *simulation) runCloneAnd(t *topic, a arguments, meanwhile func(clones si
 	// If the original could read the store, it would take itself for a snapshot of the copy, and wait.
 	s.SetStore(world.StoreFailing)
 	c.Start()
-	time.Sleep(10 * time.Second)
-	s.startWithoutArchive(c)
+	s.awaitReady(c)
 	time.Sleep(10 * time.Second)
 	s.SetStore(world.StoreUp)
 	meanwhile(clones)

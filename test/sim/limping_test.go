@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -131,12 +130,8 @@ func (s *simulation) measureProbe(c *site, topic string, partition int32, from t
 func (c *site) awaitEndOfDemotions() {
 	for range 40 {
 		// The status also lists the demotions that have ended, so only its problems count.
-		var status struct {
-			Data struct{ Problems []condition.Condition }
-		}
-		_ = json.Unmarshal([]byte(c.Run("cluster status -o json").Stdout), &status) // the next check reports a failure
 		isDemotion := func(found condition.Condition) bool { return found.Kind == condition.NodeDemoted }
-		if !slices.ContainsFunc(status.Data.Problems, isDemotion) {
+		if !slices.ContainsFunc(c.listProblems(), isDemotion) {
 			return
 		}
 		time.Sleep(30 * time.Second)

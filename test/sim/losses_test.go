@@ -36,7 +36,8 @@ type statedLoss struct {
 // readNewLosses returns the losses of the plans that have been applied to a node since the last call.
 func (s *simulation) readNewLosses(m *world.Machine) (losses []statedLoss) {
 	for _, name := range m.Disk().Files() {
-		if path.Base(name) != "plan.json" || s.isPlanRead[name] {
+		key := fmt.Sprint(m.Number, strings.TrimPrefix(path.Join("/", name), m.DataDir())) // it may be renamed
+		if path.Base(name) != "plan.json" || s.isPlanRead[key] {
 			continue
 		}
 		var document struct {
@@ -47,7 +48,7 @@ func (s *simulation) readNewLosses(m *world.Machine) (losses []statedLoss) {
 		}
 		text, err := m.Disk().Bytes(name)
 		s.Must(errors.Join(err, json.Unmarshal(text, &document)))
-		s.isPlanRead[name] = true
+		s.isPlanRead[key] = true
 		for _, loss := range document.Plan.Loss {
 			loss.isProvisional = document.Plan.ArchiveError != ""
 			losses = append(losses, loss)
@@ -355,6 +356,10 @@ func (d *disaster) excuseHiddenLoss(t *topic, id [16]byte, before *history) {
 		c, isArchived := d.archived.of(id, r.partition).find(r)
 		isDecided := d.commits[commitKey{c.producerID, c.producerEpoch}]
 		isRequired := isArchived && (isDecided || !d.remains.of(id, r.partition).lacksMarker(r))
+		if isRequired && isLate(r) && d.isArchiveUnseen(t.name, r.partition) {
+			d.otherBranch.add(t, id, r)
+			return true
+		}
 		isHidden := d.isLossHidden(t.name, r.partition) && !isRequired
 		isExcused := isLate(r) && (isHidden || (mayAbort && r.isTransactional))
 		isUsed = isUsed || (isExcused && r.outcome == committed)
@@ -418,7 +423,7 @@ func (d *disaster) checkNewOffsets() {
 			id := d.layout[t.name].ID
 			switch used := d.remains.of(id, r.partition).usedEnd; {
 			case !r.sentAt.After(d.damagedAt) || r.offset < 0:
-			case d.archived.of(id, r.partition).hasRival(r):
+			case d.archived.of(id, r.partition).hasRival(r) && !d.isArchiveUnseen(t.name, r.partition):
 				d.failf("%s: %v reuses the offset of an archived record", t.name, r)
 			case r.offset >= used:
 			case d.isLossHidden(t.name, r.partition):

@@ -111,6 +111,9 @@ func (s *simulation) followDoctor(machines ...*world.Machine) {
 	for range maxRounds {
 		r = s.exec(world.Command{Line: "doctor", Args: dataDirs(machines)})
 		advised := advisedCommands(r)
+		if slices.ContainsFunc(advised, func(l string) bool { return !diagnosisOrStartup.MatchString(l) }) {
+			s.requireCause(s.siteOf(machines[0]), errors.New(r.Output()))
+		}
 		wasToInterrupt := s.killAfter > 0
 		s.follow(r, 0)
 		endsWithStartup := slices.ContainsFunc(advised, func(l string) bool { return strings.Contains(l, " serve ") })
@@ -132,7 +135,8 @@ func dataDirs(machines []*world.Machine) (dirs []string) {
 // selfHealingTime is how long the operator lets a cluster recover before following its advice.
 const selfHealingTime = 30 * time.Second
 
-// settle ends the faults, and follows the advice until every cluster is healthy.
+// settle ends the faults, and waits until every cluster is healthy. It follows the advice of a cluster that has a cause
+// to need an operator.
 func (s *simulation) settle() {
 	s.endFaults()
 	time.Sleep(2 * time.Second) // for requests that a cut link has held back
@@ -146,7 +150,11 @@ func (s *simulation) makeHealthy(c *site) {
 	var err error
 	for round := range maxRounds {
 		c.awaitEndOfDemotions()
-		err = world.Retry(selfHealingTime, func() error {
+		patience := selfHealingTime
+		if c.operatorCause == "" {
+			patience = unattendedTime
+		}
+		err = world.Retry(patience, func() error {
 			c.endCarelessness()
 			r = c.Run("cluster status")
 			s.checkOwnFault("cluster status", r)
@@ -170,15 +178,19 @@ func (s *simulation) makeHealthy(c *site) {
 			return
 		}
 		s.checkExits()
+		// A topic from the trash, or older metadata, may have replicas on a node that was removed.
+		lacksRemovedNode := slices.ContainsFunc(c.removed, func(id int32) bool {
+			return strings.Contains(r.Stdout, fmt.Sprintf("node %d is down", id))
+		})
+		if !lacksRemovedNode && !c.asksForDecision() {
+			s.requireCause(c, err)
+		}
 		// The recovery in this advice would remove a node that only has to be started.
 		mustStartFirst := round == 0 && strings.Contains(r.Stdout, "; if that fails or does not help")
 		if !mustStartFirst {
 			s.follow(r, 0)
 		}
-		// A topic from the trash, or older metadata, may have replicas on a node that was removed.
-		if slices.ContainsFunc(c.removed, func(id int32) bool {
-			return strings.Contains(r.Stdout, fmt.Sprintf("node %d is down", id))
-		}) {
+		if lacksRemovedNode {
 			s.reassignAll(c, "")
 		}
 		if c != s.sites[0] {
@@ -192,18 +204,6 @@ func (s *simulation) makeHealthy(c *site) {
 		}
 	}
 	s.failf("the advice does not lead to a healthy cluster: %v", err)
-}
-
-// startWithoutArchive gives the consent for which restarted nodes wait, unless they know that the store fails.
-func (s *simulation) startWithoutArchive(c *site) {
-	if slices.ContainsFunc(c.Machines, (*world.Machine).IsReady) {
-		return
-	}
-	advised := advisedCommands(c.Run("recover --without-archive"))
-	if len(advised) == 0 {
-		s.failf("recover has no plan for the nodes that wait for their store")
-	}
-	s.require("the start without the archive", s.exec(world.Command{Line: advised[len(advised)-1]}).Err())
 }
 
 // takeArchiveOver also gives up the history that another copy of the cluster has written. That excuses no record.

@@ -40,6 +40,16 @@ const (
 	committedTruncated effect = "a truncation below a high watermark, with a consent"
 )
 
+// The effects of the routine steps.
+const (
+	majorityReturned   effect = "a restart of all nodes after which one stayed down"
+	servedWithoutStore effect = "a restart of all nodes while the store was down"
+	directoryRenamed   effect = "a data directory renamed"
+	machineIDReplaced  effect = "a machine ID replaced"
+	retentionLowered   effect = "a harmless retention in the settings"
+	retentionHeld      effect = "a harmful retention in the settings"
+)
+
 // The effects of the steps on history.
 const (
 	recordsTiered     effect = "records in a history"
@@ -81,11 +91,12 @@ const (
 	excusedRollback effect = "excused: records after a rollback that nothing shows"
 	excusedReuse    effect = "excused: offsets reused after a rollback that nothing shows"
 	excusedRepeat   effect = "excused: a record may be repeated after a rollback that nothing shows"
+	excusedArchived effect = "excused: archived records after a rollback while the store was down"
 	excusedBranch   effect = "excused: a branch of which no file shows that it was committed"
 )
 
 var (
-	excuses       = []effect{excusedRollback, excusedReuse, excusedRepeat, excusedBranch}
+	excuses       = []effect{excusedRollback, excusedReuse, excusedRepeat, excusedArchived, excusedBranch}
 	momentEffects = []effect{
 		duringFailover, duringReassignment, duringFork, forkCommitted, clientsRunning, struckSoon, pastRecovery,
 		planApplied, lossCounted,
@@ -99,6 +110,9 @@ var (
 	pasts = []effect{
 		pastGrowth, pastReplacement, pastRemoval, pastTransactions, pastArchive, pastTakeover, pastGrownTakeover,
 		pastCompaction, pastRecovery, pastRemovedRecord,
+	}
+	routineEffects = []effect{
+		majorityReturned, servedWithoutStore, directoryRenamed, machineIDReplaced, retentionLowered, retentionHeld,
 	}
 	stepEffects = []effect{
 		sizeEffect(1), sizeEffect(3), sizeEffect(5), planApplied, planInterrupted, lossCounted, onlyArchived,

@@ -47,6 +47,7 @@ func (s *simulation) recoverFrom(survivor *world.Machine, _ arguments) {
 	}
 	// The survivor may lack replicas of topics in the trash, and the plan states that loss as unknown.
 	s.forgetDeletedTopics()
+	c.allowOperator("the loss of most disks")
 	s.followDoctor(c.Machines...)
 	s.check()
 	c.past[pastRecovery] = true
@@ -278,6 +279,7 @@ func (s *simulation) restoreArchive(c *site, newArchive string, isAfterShutdown 
 	c.configureFounders()
 	clear(c.past)
 	c.drained = nil
+	c.allowOperator("the loss of all disks")
 	s.forgetTrash()
 	c.Start("--restore", source, "--continue-archive")
 	// The last nodes of a shutdown still add points, in which the partitions of the others have no leader.

@@ -76,7 +76,7 @@ var basicActions = []action{
 
 func allActions() []action {
 	return slices.Concat(basicActions, clientActions, faultActions, limpingActions, commandActions, mirrorActions,
-		historyCommands, historyAttacks, momentActions)
+		historyCommands, historyAttacks, momentActions, routineActions)
 }
 
 func findAction(verb string) (action, bool) {

@@ -15,10 +15,11 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("sim.from", 1, "the first seed")
-	seedCount = flag.Uint64("sim.seeds", 1, "the number of seeds")
-	stepCount = flag.Int("sim.steps", 40, "the number of random steps of a seed")
-	scripts   = flag.String("sim.scripts", "testdata/*.script", "a `pattern` for the files that TestScripts runs")
+	firstSeed  = flag.Uint64("sim.from", 1, "the first seed")
+	seedCount  = flag.Uint64("sim.seeds", 1, "the number of seeds")
+	stepCount  = flag.Int("sim.steps", 40, "the number of random steps of a seed")
+	hasRoutine = flag.Bool("sim.routine", true, "add the routine steps to those of TestSeeds")
+	scripts    = flag.String("sim.scripts", "testdata/*.script", "a `pattern` for the files that TestScripts runs")
 )
 
 // forEachSeed runs a simulation for each seed. The census is complete when the cleanups of the test run.
@@ -72,12 +73,15 @@ func TestSeeds(t *testing.T) {
 		s.populate()
 		s.do("transact", "transform", "join", "join")
 		actions := slices.Concat(basicActions, clientActions, faultActions, limpingActions, commandActions)
+		if *hasRoutine {
+			actions = append(actions, routineActions...)
+		}
 		s.improvise(*stepCount/2, actions)
 		s.improvisePast()
 		s.improvise(*stepCount/2, actions)
 		s.do("disaster")
 	})
-	t.Cleanup(func() { effects.report(t, pasts, stepEffects) })
+	t.Cleanup(func() { effects.report(t, pasts, slices.Concat(stepEffects, routineEffects)) })
 }
 
 // TestDamageSeeds has a much shorter past than TestSeeds, so it tries more kinds of damage in the same time. Its

@@ -32,7 +32,7 @@ type simulation struct {
 	hasPromoted   bool
 	isCorrupted   map[*world.Machine]bool // until a check has awaited the scrub
 	hasFaultyDisk map[*world.Machine]bool
-	isPlanRead    map[string]bool // by the name of its file
+	isPlanRead    map[string]bool // by its node and the name of its file
 	flipped       []flip          // the damage of a single node since the last check
 
 	pace        time.Duration // the mean time between two writes of a producer
@@ -58,6 +58,7 @@ type site struct {
 	hasWrongClock bool
 	// mayTakeOverArchive means that the cluster may have lost the metadata which names its newest manifest.
 	mayTakeOverArchive bool
+	operatorCause      string // see allowOperator
 
 	careless        application
 	hasSmallBudgets bool

@@ -60,12 +60,14 @@ func (in *incident) requireService() {
 }
 
 func TestMajorityServesAfterCleanStop(t *testing.T) {
-	stores := map[string]world.StoreState{"up": world.StoreUp}
+	stores := map[string]world.StoreState{
+		"up": world.StoreUp, "failing": world.StoreFailing, "hanging": world.StoreHanging,
+	}
 	for _, order := range [][3]int{{3, 2, 1}, {1, 2, 3}, {1, 3, 2}, {2, 1, 3}, {2, 3, 1}, {3, 1, 2}} {
 		for _, absent := range order {
 			for name, store := range stores {
 				t.Run(fmt.Sprintf("stop %v, without %d, store %s", order, absent, name), func(t *testing.T) {
-					if order != [3]int{3, 2, 1} || absent == 3 {
+					if order != [3]int{3, 2, 1} || absent == 3 || store == world.StoreFailing {
 						skipLongTest(t)
 					}
 					t.Parallel()
@@ -91,7 +93,7 @@ func returnWithout(w *world.World, order [3]int, absent int, store world.StoreSt
 	w.SetStore(world.StoreUp)
 	in.Start()
 	in.AwaitHealthy()
-	in.MustRun("archive status --wait 1m")
+	in.w.Await(func() error { return in.Run("archive status --wait 30s").Err() })
 	in.checkRecords()
 }
 

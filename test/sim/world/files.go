@@ -17,13 +17,16 @@ type fileTree struct{ p *Process }
 type mount struct {
 	p       *Process
 	disk    vfs.FS
-	machine *Machine // nil for the disks of the archive and the operator
+	machine *Machine // nil unless it is the data disk of a machine
 }
 
 func (t fileTree) mountOf(name string) mount {
 	w := t.p.world
 	if strings.HasPrefix(name, ArchiveDir) {
 		return mount{p: t.p, disk: w.archiveDisk}
+	}
+	if name == machineIDFile && t.p.machine != nil {
+		return mount{p: t.p, disk: t.p.machine.system}
 	}
 	if m := w.MachineOf(name); m != nil {
 		return mount{p: t.p, disk: m.Disk(), machine: m}

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
 
@@ -32,11 +35,13 @@ type Machine struct {
 	world       *World
 	cluster     *Cluster // nil if the machine was not added to one
 	root        string   // the mount point of the disk
+	dataName    string   // of the data directory
 	process     *Process // the latest; nil before the first startup
 	isReady     atomic.Bool
 	hasScrubbed atomic.Bool
 
 	disk          atomic.Pointer[vfstest.Mem]
+	system        *vfstest.Mem           // has machineIDFile
 	trap          atomic.Pointer[func()] // runs inside the next write to the disk
 	writesLeft    atomic.Int64           // see KillAfterWrites
 	rejectsWrites atomic.Bool
@@ -52,7 +57,8 @@ type Machine struct {
 func (w *World) AddMachine() *Machine {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m := &Machine{Number: len(w.machines) + 1, world: w}
+	m := &Machine{Number: len(w.machines) + 1, world: w, dataName: "data", system: vfstest.NewMem(0)}
+	m.SetMachineID(fmt.Sprint("original", m.Number))
 	m.root = fmt.Sprint("/node", m.Number)
 	m.Wipe()
 	w.machines = append(w.machines, m)
@@ -89,7 +95,26 @@ func (m *Machine) now() time.Time {
 func (m *Machine) Address(port int) string { return addressOf(m.hostNumber(), port).String() }
 
 // DataDir returns the node's data directory.
-func (m *Machine) DataDir() string { return m.root + "/data" }
+func (m *Machine) DataDir() string { return path.Join(m.root, m.dataName) }
+
+// RenameDataDir gives the data directory of a stopped node another name on its disk.
+func (m *Machine) RenameDataDir(name string) {
+	before := m.DataDir()
+	m.dataName = name
+	// A new node may not have created it yet.
+	if err := m.Disk().Rename(before, m.DataDir()); !errors.Is(err, fs.ErrNotExist) {
+		m.world.Must(errors.Join(err, m.Disk().SyncDir(m.root)))
+	}
+}
+
+// machineIDFile is the only file that the processes of a machine do not share with others.
+const machineIDFile = "/etc/machine-id"
+
+// SetMachineID replaces the ID of the machine's installation of Linux.
+func (m *Machine) SetMachineID(id string) {
+	m.world.Must(vfs.MkdirAll(m.system, path.Dir(machineIDFile)))
+	m.world.Must(vfs.WriteFile(m.system, machineIDFile, []byte(id+"\n")))
+}
 
 // Disk returns the disk, whose paths are those of the whole tree. A power loss replaces it with what has survived.
 func (m *Machine) Disk() *vfstest.Mem { return m.disk.Load() }
