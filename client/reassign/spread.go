@@ -120,9 +120,12 @@ func (l *layout) count(p ident.PartitionName, node int32, sign int) {
 // placeReplicas gives each partition its replication factor, and moves its replicas off the nodes that are not allowed.
 // The largest partitions come first, because they are the hardest to fit.
 func (l *layout) placeReplicas(replicasOf func(ident.PartitionName) int) {
+	// If too few nodes are allowed, a replica stays on a node that runs. The cluster rejects one on a removed node.
+	running := l.st.Brokers.NodeIDs()
+	downFirst := func(a, b int32) int { return compareBool(slices.Contains(running, a), slices.Contains(running, b)) }
 	for _, p := range slices.SortedStableFunc(slices.Values(l.order), l.largerFirst) {
 		l.setReplicationFactor(p, replicasOf(p))
-		for _, r := range l.target[p] {
+		for _, r := range slices.SortedStableFunc(slices.Values(l.target[p]), downFirst) {
 			if l.isAllowed(r) {
 				continue
 			}

@@ -118,3 +118,15 @@ func TestSpreadSharesEveryTopic(t *testing.T) {
 		t.Errorf("a second plan changes %v", again.Partitions)
 	}
 }
+
+// Node 2 is cordoned and node 3 was removed, so node 4 can replace only one of them.
+func TestSpreadLeavesRemovedNodeFirst(t *testing.T) {
+	st := stateOf(kadm.TopicDetail{Topic: "t", Partitions: kadm.PartitionDetails{
+		0: {Topic: "t", Replicas: []int32{2, 1, 3}},
+	}})
+	st.Brokers = kadm.BrokerDetails{{NodeID: 1}, {NodeID: 2}, {NodeID: 4}}
+	plan := Spread(st, anyPartition, map[int32]string{1: "", 4: ""}, 0)
+	if len(plan.Partitions) != 1 || slices.Contains(plan.Partitions[0].Replicas, 3) {
+		t.Errorf("got the plan %+v, want one that leaves node 3", plan.Partitions)
+	}
+}
