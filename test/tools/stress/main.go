@@ -33,6 +33,7 @@ import (
 type options struct {
 	packages   []string
 	buildFlags []string // of go test -c
+	testFlags  []string // of the test binaries
 	pattern    string   // selects the tests, as -run does
 	isShort    bool
 	duration   time.Duration // of the repetitions
@@ -44,6 +45,7 @@ type options struct {
 func main() {
 	var o options
 	build := flag.String("build", "", "`flags` for go test -c")
+	args := flag.String("args", "", "further `flags` for the tests of each package, such as a seed")
 	flag.StringVar(&o.pattern, "run", ".", "repeat only the tests whose names match this `regexp`")
 	flag.BoolVar(&o.isShort, "short", true, "run the tests with -short")
 	flag.DurationVar(&o.duration, "for", 10*time.Minute, "how long to repeat the tests, after the first run of each")
@@ -54,6 +56,7 @@ func main() {
 	flag.Parse()
 	o.packages = flag.Args()
 	o.buildFlags = strings.Fields(*build)
+	o.testFlags = strings.Fields(*args)
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	failures, err := stress(ctx, o, os.Stdout)

@@ -85,6 +85,7 @@ func (r *runner) run(ctx context.Context, b batch, extraFlags ...string) (result
 		fmt.Sprintf("-test.count=%d", b.count),
 		fmt.Sprintf("-test.shuffle=%d", rand.Int32()),
 	}
+	flags = append(flags, r.testFlags...)
 	maxProcs := fmt.Sprintf("GOMAXPROCS=%d", b.procs)
 
 	pkg := b.tests[0].pkg

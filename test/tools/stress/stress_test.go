@@ -28,7 +28,7 @@ func TestFindsAndKeepsFailure(t *testing.T) {
 	defer cancel()
 	o := options{
 		packages: []string{"./testdata/flaky"}, pattern: ".", duration: 10 * time.Minute, processes: 1, busy: 1,
-		dir: t.TempDir(),
+		dir: t.TempDir(), testFlags: []string{"-test.fullpath"},
 	}
 	if failures, err := stress(ctx, o, cancelOnFailure{cancel}); failures != 1 || err != nil {
 		t.Fatalf("stress = %d, %v; want one failure", failures, err)
@@ -50,6 +50,9 @@ func TestFindsAndKeepsFailure(t *testing.T) {
 	command := regexp.MustCompile(`(?m)^once, in the same order: (.*)$`).FindStringSubmatch(kept)
 	if command == nil || !strings.Contains(kept, "the planted failure") {
 		t.Fatalf("the kept failure lacks its command or its output:\n%s", kept)
+	}
+	if !regexp.MustCompile(`/flaky/\w+_test.go:\d+: .*the planted failure`).MatchString(kept) {
+		t.Errorf("the test has not got the flag -test.fullpath:\n%s", kept)
 	}
 	output, err := exec.Command("sh", "-c", command[1]).CombinedOutput()
 	if !strings.Contains(string(output), "the planted failure") {
