@@ -140,6 +140,17 @@ func (m *Manager) Survey(id ident.TopicPartition, leaderEpoch int32, others []Su
 	return s
 }
 
+// addOwnLogLocked completes a survey with what this node knows about its own replica.
+func (rl *replicatedLog) addOwnLogLocked(s *Survey, report DamageReport) {
+	s.Own = rl.summaryLocked()
+	s.Own.Report = report
+	s.StoppedCleanly = rl.m.opts.StoppedCleanly(rl.id, s.Own.End)
+	// A later registration no longer reports the undecided end of an earlier startup.
+	if report == NoReport && rl.m.isEndUndecided(rl.id) {
+		s.Own.Report = ReportedUnprovenEnd
+	}
+}
+
 // applySurvey applies a survey to an elected replica. changed reports that deferred hellos should be retried.
 func (rl *replicatedLog) applySurvey(leaderEpoch int32, s Survey, report DamageReport) (d Decision, changed bool) {
 	skipsLostOffsets := rl.log.Config().SkipsLostOffsets()
@@ -151,13 +162,7 @@ func (rl *replicatedLog) applySurvey(leaderEpoch int32, s Survey, report DamageR
 		rl.mu.Unlock()
 		return Decision{}, false
 	}
-	s.Own = rl.summaryLocked()
-	s.Own.Report = report
-	s.StoppedCleanly = rl.m.opts.StoppedCleanly(rl.id, s.Own.End)
-	// A later registration no longer reports the undecided end of an earlier startup.
-	if report == NoReport && rl.m.isEndUndecided(rl.id) {
-		s.Own.Report = ReportedUnprovenEnd
-	}
+	rl.addOwnLogLocked(&s, report)
 	// A replica that already leads only has to compare its log with the replicas that have returned.
 	if !rl.replica.unverified {
 		waiting := len(rl.replica.uncompared)
