@@ -45,8 +45,8 @@ func (s *simulation) requireCause(c *site, need error) {
 	fmt.Println("#   an operator acts after", c.operatorCause)
 }
 
-// asksForDecision reports whether all problems of a cluster follow from what the operator has done: a topic has kept its
-// only replica, or a command has ended the copying of a topic.
+// asksForDecision reports whether all problems of a cluster follow from what the operator has done: a topic has kept
+// its only replica, or a command has ended the copying of a topic.
 func (c *site) asksForDecision() bool {
 	problems := c.listProblems()
 	return len(problems) > 0 && !slices.ContainsFunc(problems, func(p condition.Condition) bool {
