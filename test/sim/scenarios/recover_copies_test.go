@@ -481,12 +481,7 @@ func electWithoutArchive(t *testing.T, hasGroup bool) {
 		w.SetStore(world.StoreFailing)
 		time.Sleep(30 * time.Second)
 		w.Must(checkContains(in.Run("partition elect orders-0 --unclean --yes").Stderr, "add --without-archive"))
-		r := in.Run("partition elect orders-0 --unclean --yes --without-archive")
-		if hasGroup {
-			w.Must(checkContains(r.Stderr, "group billing has reached", "--without-archive' on the host"))
-		} else {
-			w.Must(r.Err())
-		}
+		in.MustRun("partition elect orders-0 --unclean --yes --without-archive")
 		time.Sleep(5 * time.Second)
 		in.isOffline = false
 		w.Must(checkContains(in.recover(" --without-archive"), "7 "))
