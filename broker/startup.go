@@ -203,6 +203,10 @@ func (b *Broker) recoverLogs(o Options, firstStartup bool) error {
 	}
 	b.storage.LogOfflinePartitions(result.Offline)
 	b.replication.Marks.MarkUndecidedEnds(len(b.storage.Report().UndecidedLosses()) > 0)
+	// The archive would otherwise end the wait of logs that have gone back in time, although it may lack their end.
+	if b.storage.Report().IsRolledBack && b.replication.Marks.HasSource() {
+		b.replication.Marks.MarkRolledBack()
+	}
 	b.cleanStop.Load()
 	return nil
 }

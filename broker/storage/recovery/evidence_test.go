@@ -29,10 +29,11 @@ func killAfterFlush(t *testing.T, batches int, isFlushed bool) (n *node, whole [
 	return n, whole
 }
 
-// denyEvidence makes the disk too full for any file in evidence/.
-func (n *node) denyEvidence() {
+// denyEvidence makes the disk too full for the files in evidence/ whose names begin with prefix.
+func (n *node) denyEvidence(prefix string) {
 	faulty := vfstest.NewFaulty(n.fs)
-	faulty.Inject(vfstest.Fault{Op: vfstest.OpCreate, Match: datadir.EvidenceDir + "/", Times: -1, Err: syscall.ENOSPC})
+	match := datadir.EvidenceDir + "/" + prefix
+	faulty.Inject(vfstest.Fault{Op: vfstest.OpCreate, Match: match, Times: -1, Err: syscall.ENOSPC})
 	n.disk = faulty
 }
 
@@ -72,7 +73,7 @@ func TestStartupSavesOtherBatches(t *testing.T) {
 func TestInterruptedWriteNeedsNoEvidence(t *testing.T) {
 	n, whole := killAfterFlush(t, 2, true)
 	must(t, n.fs.SetBytes(firstSegment, append(bytes.Clone(whole), "torn"...)))
-	n.denyEvidence()
+	n.denyEvidence("")
 	must(t, n.boot(false))
 	if got, _ := n.fs.Bytes(firstSegment); n.logs["t-0"] == nil || !bytes.Equal(got, whole) {
 		t.Errorf("the partition is not served without its torn end: %+v", n.result.Report.Partitions)
@@ -91,7 +92,7 @@ func TestUnsavedRecordsStayInTheirFile(t *testing.T) {
 	must(t, errors.Join(err, old.SetBytes(firstSegment, whole)))
 	n.fs = old
 	n.config.Replicated = true
-	n.denyEvidence()
+	n.denyEvidence("")
 	must(t, n.boot(false))
 	if got, _ := n.fs.Bytes(firstSegment); len(n.result.Offline) != 1 || !bytes.Equal(got, whole) {
 		t.Errorf("the segment has %d of %d bytes, and the report is %+v; want all bytes, and an offline partition",
@@ -110,7 +111,7 @@ func TestDamagedWALWithoutEvidence(t *testing.T) {
 				must(t, n.fs.SetBytes(name, content))
 			}
 		}
-		n.denyEvidence()
+		n.denyEvidence(datadir.WALDir)
 		switch err := n.boot(false); {
 		case isFlushed && (err != nil || len(n.read(n.logs["t-0"])) != 42):
 			t.Errorf("the partition log has the damaged batch, but the startup does not serve it: %v", err)

@@ -76,6 +76,7 @@ func (r *recoverer) reportVanishedEnd() (err error) {
 	f.Incident, err = r.recordFinding(&f)
 	r.Unattributed = append(r.Unattributed, &f.Damage)
 	r.report.Findings = append(r.report.Findings, f)
+	r.report.IsRolledBack = true
 	return err
 }
 

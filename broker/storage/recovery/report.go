@@ -55,6 +55,8 @@ type Report struct {
 	Moved        []Moved           `json:"quarantined"`
 	Frames       int64             `json:"framesReplayed"`
 	Bytes        int64             `json:"bytesReplayed"`
+	// IsRolledBack means that the WAL of a single node is an older copy, and that no file has the later records.
+	IsRolledBack bool `json:"-"`
 	// Rejection is set by Check. It is the error with which Boot fails, or nil if Boot succeeds.
 	Rejection error `json:"-"`
 	// RestoredFS is set by Check. It is CheckOptions.FS with the torn blocks that Boot would restore from the WAL. A

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
@@ -156,6 +157,7 @@ func TestOldWALWithoutStoreIsLoss(t *testing.T) {
 		in.crash()
 		w.SetStore(world.StoreFailing)
 		in.putBack(old, "wal", "topics")
+		in.remove(in.node(1), datadir.WatermarksFile) // it would reveal the old WAL
 		in.restart()
 		in.MustRun("produce orders new --partition 0 --timeout 10s")
 		w.SetStore(world.StoreUp)
@@ -195,6 +197,7 @@ func TestOldWALOfMemberWithoutStoreIsLoss(t *testing.T) {
 		in.awaitArchive()
 		in.crash()
 		in.putBack(old[:1], "wal")
+		in.remove(in.node(1), datadir.WatermarksFile) // it would reveal the old WAL
 		in.node(2).Start()
 		in.node(3).Start()
 		w.Must(awaitReady(in.Machines[1:]))
