@@ -33,7 +33,7 @@ func openArchiveStore(o Options) (store.Store, error) {
 	if o.Archive.Store != nil || o.Config.ArchiveURL() == "" {
 		return o.Archive.Store, nil
 	}
-	s, err := store.Open(o.Config.ArchiveURL(), store.Options{KeyFile: o.Config.ArchiveKeyFile(), FS: o.FS})
+	s, err := store.OpenEventually(o.Config.ArchiveURL(), store.Options{KeyFile: o.Config.ArchiveKeyFile(), FS: o.FS})
 	if err != nil {
 		return nil, fmt.Errorf("chronik.archive.url: %w", err)
 	}

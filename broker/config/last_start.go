@@ -67,7 +67,7 @@ func (c *Config) describeStart(fsys vfs.FS) *LastStart {
 	for _, key := range slices.Sorted(maps.Keys(c.static)) {
 		setting := c.static[key]
 		switch {
-		case key == "log.dirs" || key == ConsentKey:
+		case key == "log.dirs" || key == ConsentKey || setting.Origin == Default:
 			continue
 		case KeyOf(key).displayValue(setting.Text) != setting.Text:
 			if setting.Origin != File {

@@ -7,12 +7,15 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 
 	"chronik.dev/chronik/broker/admin"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/certs"
 )
+
+const adminKey = "chronik.admin.listener"
 
 // listenAdmin starts the admin endpoint, which reports that the node is starting until the broker is attached.
 func (s *server) listenAdmin() error {
@@ -43,6 +46,12 @@ func (s *server) listenAdmin() error {
 		o.Recovery, o.RecoveryKey, o.AuditEarly = s.node.recovery, s.node.recoveryKey, s.auditWhileWaiting
 	}
 	l, err := s.bindAdmin(address)
+	if _, origin, _, _ := s.cfg.Origin(adminKey); origin == config.Default && errors.Is(err, syscall.EADDRINUSE) {
+		s.log.Warn("no admin endpoint, so this node has no metrics and no health checks; choose an address with "+
+			"--admin-listen", "cause", err)
+		// `chronik top` would otherwise take the program at that address for this node.
+		return s.cfg.Set(adminKey, "", config.Default, "the default address is in use")
+	}
 	if err != nil {
 		return fmt.Errorf("admin listener: %w; choose another address with --admin-listen (port 0 picks a free port)",
 			err)
@@ -50,7 +59,7 @@ func (s *server) listenAdmin() error {
 	s.adminAddr = l.Addr().String()
 	// `chronik top` finds the endpoint through DescribeConfigs, so the setting must have the port that was picked.
 	if strings.HasSuffix(address, ":0") {
-		if err := s.cfg.Set("chronik.admin.listener", s.adminAddr, config.Flag, "port 0"); err != nil {
+		if err := s.cfg.Set(adminKey, s.adminAddr, config.Flag, "port 0"); err != nil {
 			return errors.Join(err, l.Close())
 		}
 	}

@@ -67,7 +67,7 @@ func (n *Node) Run(ctx context.Context) error {
 	checked.CheckFiles(n.Host.FS, n.Config)
 	checked.CheckSafeguards(n.Host.FS, n.Config, n.Config.DataDir())
 	if len(checked.Obstacles) > 0 {
-		return withHint(checked.Obstacles[0].Err, n.Config.DataDir())
+		return withHint(checked.Obstacles[0], n.Config.DataDir())
 	}
 	n.holdsAdmin = true
 	defer func() {

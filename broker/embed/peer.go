@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/api/adminv1"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/config"
+	"chronik.dev/chronik/broker/embed/preflight"
 )
 
 const (
@@ -29,6 +30,10 @@ func (s *server) listenPeer(ctx context.Context) error {
 		return nil
 	}
 	tls, err := s.peerTLS()
+	if preflight.MayDoWithoutPeerListener(s.cfg, err) {
+		s.log.Warn("no peer listener, so other nodes cannot reach this one", "cause", err)
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -2,9 +2,11 @@ package embed
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	"chronik.dev/chronik/broker/cluster/peer"
@@ -76,4 +78,21 @@ func TestOpenPeerPort(t *testing.T) {
 			t.Errorf("%s: warned %v, logged %q", host, got, log.String())
 		}
 	}
+}
+
+func TestOnlyDefaultAdminAddressYields(t *testing.T) {
+	t.Parallel()
+	world.Run(t, 1, func(w *world.World) {
+		machine := w.Host()
+		machine.Listen = func(string, string) (net.Listener, error) { return nil, syscall.EADDRINUSE }
+		s := &server{cfg: config.New(), host: machine, log: slog.New(slog.DiscardHandler), node: &Node{}}
+		address := s.cfg.AdminListener()
+		if err := s.listenAdmin(); err != nil || s.adminAddr != "off" || s.cfg.AdminListener() != "" {
+			w.Errorf("the default address gave %v and %q, want no error and no endpoint", err, s.cfg.AdminListener())
+		}
+		w.Must(s.cfg.Set(adminKey, address, config.Flag, "test"))
+		if err := s.listenAdmin(); !errors.Is(err, syscall.EADDRINUSE) {
+			w.Errorf("a configured address gave %v, want the error that it is in use", err)
+		}
+	})
 }

@@ -48,6 +48,9 @@ func (l *linkSet) forEachBelow(dir string, do func(name string) error) (err erro
 	return err
 }
 
+// ErrDanglingLink completes a sentence about a link whose target may be on a volume that is not mounted yet.
+var ErrDanglingLink = errors.New("is a dangling symbolic link")
+
 // IsDanglingLink reports whether an entry from ReadDir is a link whose target is missing or inaccessible.
 func IsDanglingLink(info fs.FileInfo) bool {
 	_, followed := info.(followedLink)

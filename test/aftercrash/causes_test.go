@@ -5,6 +5,7 @@ import (
 	endian "encoding/binary"
 	"encoding/json"
 	"hash/crc32"
+	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -118,7 +119,7 @@ var causeTrials = []trial{
 	{name: "token", nodes: single, produce: stopped(set("chronik.admin.token.file=/absent"))},
 	{
 		name: "archive-settings", nodes: single,
-		produce: stopped(set(withArchive[0], "chronik.archive.key.file=/absent")),
+		produce: stopped(set(withArchive[0], "chronik.archive.key.file="+os.DevNull)),
 	},
 	{name: "audit-log", nodes: single, produce: stopped(set("chronik.audit.file=/absent/audit.log"))},
 	{

@@ -32,7 +32,7 @@ func (c Certificate) Problem(now time.Time) (found Condition, due bool) {
 	case c.ForPeers:
 		next = advice.Manual("replace the files of chronik.peer.tls.cert and .key, and of .ca if the CA is what " +
 			"expires; no restart is needed")
-		effect = "nodes cannot reconnect to each other, and this node cannot restart"
+		effect = "nodes cannot reconnect to each other, and a member of a cluster cannot restart"
 	case c.Inline:
 		next = advice.Manual("replace ssl.keystore.certificate.chain and ssl.keystore.key in the settings, and " +
 			"restart the node")

@@ -98,6 +98,7 @@ type Archiver struct {
 	Options
 	requests    store.Counters
 	unconfirmed store.Store // Store without confirmedStore
+	bare        store.Store // as the options had it
 	gate        gateKeeper
 	uploader    uploader
 	heads       headReader
@@ -109,7 +110,6 @@ type Archiver struct {
 
 	hasMetDamage atomic.Bool // see checkAfterDamage
 	isCompared   atomic.Bool // see MayWrite
-	keyIDs       []uint64
 	histories    historyExchange
 }
 
@@ -118,7 +118,7 @@ func New(o Options) *Archiver {
 	if o.Timing == (Timing{}) {
 		o.Timing = DefaultTiming
 	}
-	a := &Archiver{Options: o, keyIDs: store.KeyIDs(o.Store)}
+	a := &Archiver{Options: o, bare: o.Store}
 	a.histories.lowDisks = map[int32]time.Time{}
 	// The retries cover sporadic errors. They end soon, because an outage must show in the status.
 	retry := store.Retry{Attempts: 5, Within: o.Timing.Point, Pause: o.Timing.Point / 20}

@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver/archiverpb"
+	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/metapb"
 	"chronik.dev/chronik/internal/advice"
@@ -52,7 +53,7 @@ func (a *Archiver) CheckOwnership(ctx context.Context) error {
 }
 
 // KeyIDs is store.KeyIDs for the node's archive.
-func (a *Archiver) KeyIDs() []uint64 { return a.keyIDs }
+func (a *Archiver) KeyIDs() []uint64 { return store.KeyIDs(a.bare) }
 
 // HistoryIndex returns the history packs of a partition. a may be nil. It makes no request.
 func (a *Archiver) HistoryIndex(id ident.TopicPartition) (h archive.History, err error) {
@@ -72,7 +73,7 @@ func (a *Archiver) hasKeyOf(name string) bool {
 	}
 	h, _ := a.HistoryIndex(id) // after an error, it has no packs
 	return slices.ContainsFunc(h.Within(offsets), func(p *archivepb.HistoryPack) bool {
-		return p.Name == name && slices.Contains(a.keyIDs, p.KeyId)
+		return p.Name == name && slices.Contains(a.KeyIDs(), p.KeyId)
 	})
 }
 

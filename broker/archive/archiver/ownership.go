@@ -243,7 +243,7 @@ func (w *writer) takeOver(
 	case !r.Apply:
 		return result, nil
 	case r.AcceptLoss == lost:
-		if err := histories.putFillers(ctx, w.unconfirmed, w.keyIDs[0]); err != nil {
+		if err := histories.putFillers(ctx, w.unconfirmed, w.KeyIDs()[0]); err != nil {
 			return nil, err
 		}
 	case r.AcceptLoss != KeepLostHistory:

@@ -64,6 +64,10 @@ type counted struct {
 
 // Count returns a store that adds its requests to c.
 func Count(s Store, c *Counters) Store {
+	if l, ok := s.(*late); ok {
+		count := func(s Store) (Store, error) { return Count(s, c), nil }
+		return &late{open: func() (Store, error) { return use(l, count) }}
+	}
 	// Encryption can turn one read into two requests, so the counting goes below it.
 	if e, ok := s.(*encrypted); ok {
 		wrapped := *e

@@ -41,6 +41,7 @@ type encrypted struct {
 	keyFile    string
 	recipient  age.Recipient
 	identities []age.Identity
+	keyIDs     []uint64 // of identities
 	headers    *headerCache
 }
 
@@ -75,20 +76,22 @@ func Encrypt(s Store, keyFile string) (Store, error) {
 	if e.recipient == nil {
 		return nil, fmt.Errorf("%s is not a key file: it has no key; %s", keyFile, form)
 	}
+	for _, identity := range e.identities {
+		e.keyIDs = append(e.keyIDs, keyIDOf(identity))
+	}
 	return e, nil
 }
 
 // KeyIDs identifies the keys of a store that Open or Encrypt has returned. The first one encrypts. The only ID of a
-// store without encryption is 0.
-func KeyIDs(s Store) (ids []uint64) {
-	e, isEncrypted := s.(*encrypted)
-	if !isEncrypted {
-		return []uint64{0}
+// store without encryption is 0, as is that of a store that cannot be opened yet.
+func KeyIDs(s Store) []uint64 {
+	if l, isLate := s.(*late); isLate {
+		s, _ = l.get() // its requests report the error
 	}
-	for _, identity := range e.identities {
-		ids = append(ids, keyIDOf(identity))
+	if e, isEncrypted := s.(*encrypted); isEncrypted {
+		return e.keyIDs
 	}
-	return ids
+	return []uint64{0}
 }
 
 func keyIDOf(identity age.Identity) uint64 {

@@ -203,8 +203,19 @@ func (t *TLS) verifyChain(
 	return limiting, nil
 }
 
+// ErrOutsideValidity matches the error for a certificate that has expired, or is not valid yet.
+var ErrOutsideValidity = errors.New("the certificate is not valid at this time")
+
 // certificateError is the reason for rejecting a certificate.
-type certificateError struct{ subject, reason string }
+type certificateError struct {
+	subject, reason   string
+	isOutsideValidity bool
+}
+
+// Is implements errors.Is.
+func (e *certificateError) Is(target error) bool {
+	return target == ErrOutsideValidity && e.isOutsideValidity
+}
 
 // Error returns a message that does not include the current time, so that repeated log lines can be suppressed.
 func (e *certificateError) Error() string {
@@ -215,11 +226,12 @@ func (t *TLS) describeVerifyError(c *x509.Certificate, err error) error {
 	e := &certificateError{subject: c.Subject.String(), reason: "is not valid: " + err.Error()}
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
+	e.isOutsideValidity = errors.As(err, &invalid) && invalid.Reason == x509.Expired
 	switch {
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && t.now().Before(invalid.Cert.NotBefore):
+	case e.isOutsideValidity && t.now().Before(invalid.Cert.NotBefore):
 		e.reason = fmt.Sprintf("is not valid until %s; is the clock correct?",
 			invalid.Cert.NotBefore.Format(time.RFC3339))
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+	case e.isOutsideValidity:
 		e.reason = fmt.Sprintf("expired at %s; renew it", invalid.Cert.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		e.reason = "is not valid for both TLS servers and TLS clients, as a node needs; issue it with serverAuth and " +

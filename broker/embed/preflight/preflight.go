@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"chronik.dev/chronik/broker/security/audit"
 	"chronik.dev/chronik/broker/security/certs"
 	"chronik.dev/chronik/broker/startup"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/internal/vfs"
@@ -44,6 +46,10 @@ type Obstacle struct {
 	Code Code
 	Err  error
 }
+
+func (o Obstacle) Error() string { return o.Err.Error() }
+
+func (o Obstacle) Unwrap() error { return o.Err }
 
 // Report is the result of some checks.
 type Report struct {
@@ -72,11 +78,20 @@ func (r *Report) CheckFiles(fsys vfs.FS, cfg *config.Config) {
 	}
 	if cert, key, ca := cfg.PeerTLS(); cert != "" && cfg.PeerListener() != "" {
 		loaded, err := peer.LoadTLS(peer.TLSFiles{Cert: cert, Key: key, CA: ca}, silent)
-		r.addCertificate(adminv1.PeerListener, loaded, err)
+		if MayDoWithoutPeerListener(cfg, err) {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the node starts without a peer listener: %v", err))
+		} else {
+			r.addCertificate(adminv1.PeerListener, loaded, err)
+		}
 	}
 	if url := cfg.ArchiveURL(); url != "" {
 		_, err := store.Open(url, store.Options{KeyFile: cfg.ArchiveKeyFile(), FS: fsys, ReadOnly: true})
-		r.Add(Archive, addPlace("chronik.archive.url", err))
+		// In a new directory, the path is probably misspelled.
+		if store.MayOpenLater(err) && datadir.HasNodeState(fsys, cfg.DataDir()) {
+			r.Holds = append(r.Holds, fmt.Sprintf("the backup does not run until this ends: %v", err))
+		} else {
+			r.Add(Archive, addPlace("chronik.archive.url", err))
+		}
 	}
 	if path, _ := cfg.AuditFile(); path != "" {
 		r.Add(AuditLog, audit.ExplainOpenError(checkWritable(fsys, path, cfg.DataDir())))
@@ -84,6 +99,12 @@ func (r *Report) CheckFiles(fsys vfs.FS, cfg *config.Config) {
 	for _, e := range cfg.Listeners() {
 		r.checkListener(e.Name, "listener "+e.Name, cfg.Security(e.Name).TLS)
 	}
+}
+
+// MayDoWithoutPeerListener reports whether a node starts although loading its peer certificate has failed. Time alone
+// must not stop a node that has no peers.
+func MayDoWithoutPeerListener(cfg *config.Config, cause error) bool {
+	return len(cfg.Peers()) == 0 && errors.Is(cause, peer.ErrOutsideValidity)
 }
 
 // CheckSafeguards compares the settings with those with which a data directory was last served. Only the node can tell
@@ -170,11 +191,13 @@ func checkWritable(fsys vfs.FS, path, dataDir string) error {
 // CheckAddresses binds the addresses of a node for a moment.
 func (r *Report) CheckAddresses(h host.Host, cfg *config.Config) {
 	type listener struct{ key, address string }
-	all := []listener{{"chronik.admin.listener", cfg.AdminListener()}}
-	// A node does without its default peer address.
-	if _, origin, _, _ := cfg.Origin("chronik.peer.listener"); origin != config.Default {
-		all = append(all, listener{"chronik.peer.listener", cfg.PeerListener()})
-	}
+	// A node does without its default admin and peer addresses.
+	all := slices.DeleteFunc(
+		[]listener{{"chronik.admin.listener", cfg.AdminListener()}, {"chronik.peer.listener", cfg.PeerListener()}},
+		func(l listener) bool {
+			_, origin, _, _ := cfg.Origin(l.key)
+			return origin == config.Default
+		})
 	for _, e := range cfg.Listeners() {
 		all = append(all, listener{"listeners", e.Address()})
 	}

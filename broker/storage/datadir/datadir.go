@@ -128,8 +128,8 @@ func (d *Dir) checkMounted() error {
 		if vfs.IsDanglingLink(e) && slices.Contains([]string{WALDir, RaftDir, TopicsDir}, e.Name()) {
 			name := filepath.Join(d.path, e.Name())
 			if _, err := d.fsys.Stat(name); err != nil {
-				return fmt.Errorf("open data directory: %s is a dangling symbolic link: mount the volume that it "+
-					"points to, or remove the link: %w", name, err)
+				return fmt.Errorf("open data directory: %s %w: mount the volume that it points to, or remove the "+
+					"link: %w", name, vfs.ErrDanglingLink, err)
 			}
 		}
 	}

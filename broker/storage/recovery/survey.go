@@ -192,8 +192,8 @@ func (s *Survey) listTopics() ([]Directory, error) {
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("recover %s: follow the link: %w", s.dir, err)
 			}
-			return nil, fmt.Errorf("recover %s: %s is a dangling symbolic link: mount the volume that it points to, "+
-				"or remove the link: %w", s.dir, name, err)
+			return nil, fmt.Errorf("recover %s: %s %w: mount the volume that it points to, or remove the link: %w",
+				s.dir, name, vfs.ErrDanglingLink, err)
 		}
 		d := Directory{Name: info.Name(), IsDir: info.IsDir()}
 		if d.IsDir {

@@ -135,7 +135,7 @@ func (c *startupCheck) checkNode(h host.Host, settings *config.NodeFiles, d *doc
 	if !isNodeUser {
 		checkFiles()
 	}
-	c.excuse(store.ErrNoKeys, "the node exits unless its environment has them")
+	c.excuse(store.ErrNoKeys, "a new node exits unless its environment has them")
 	if runner == config.Service && !isNodeUser {
 		c.excuse(fs.ErrPermission, "run the command with sudo")
 	}

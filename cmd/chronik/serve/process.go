@@ -2,16 +2,20 @@ package serve
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"strings"
 
 	"chronik.dev/chronik/broker/archive/restorer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/embed"
+	"chronik.dev/chronik/broker/embed/preflight"
 	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
+	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/internal/systemd"
 	"chronik.dev/chronik/internal/vfs"
@@ -60,7 +64,17 @@ func runProcess(
 	if explained := explainRestore(err); explained != nil {
 		return explained
 	}
+	// The service is not restarted after the exit code for a missing file.
+	if mayComeLate(err) && systemd.IsService() {
+		return exit.Errorf(exit.Failed, "%w", err)
+	}
 	return err
+}
+
+// mayComeLate reports whether a node has not started because a secret or a linked disk is not there yet.
+func mayComeLate(err error) bool {
+	_, isOfSettings := errors.AsType[preflight.Obstacle](err)
+	return errors.Is(err, fs.ErrNotExist) && (isOfSettings || errors.Is(err, vfs.ErrDanglingLink))
 }
 
 // announceAsKafka makes a node that is ready also print the phrases that tools await in the log of Apache Kafka.
