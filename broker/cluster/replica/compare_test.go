@@ -275,6 +275,28 @@ func TestLateReplica(t *testing.T) {
 	}
 }
 
+// A refill replaces the tail of an elected replica with a shorter one from the archive.
+func TestEpochStartsAtEndOfShortenedLog(t *testing.T) {
+	logWith := func(count int64) *simLog {
+		log := &simLog{}
+		for i := range count {
+			log.append(entry{epoch: 1, value: i})
+		}
+		log.sync()
+		return log
+	}
+	log := logWith(10)
+	r := NewReplica(New(1, 0, log.ends()), log)
+	r.MarkUnverified()
+	r.Apply(Assignment{Leader: 1, LeaderEpoch: 2, Replicas: isr123, ISR: isr1, MinISR: 1}, 100)
+	*log = *logWith(6)
+	r.SetLogEnds(log.ends())
+	r.Execute(Decision{Action: Lead})
+	if err := r.CheckWatermarkCurrent(); err != nil {
+		t.Errorf("the whole log is committed, but the leader waits for offset %d: %v", r.epochStart, err)
+	}
+}
+
 // A replica without its WAL has no records to show that the elected one was restored, but it has its high watermark.
 func TestRememberedHighWatermarkBlocksShorterLog(t *testing.T) {
 	emptied := logOf(2).with(withoutWAL).with(committedTo(101))

@@ -98,6 +98,8 @@ func (r *Replica) Execute(d Decision) {
 			confirmed:     d.Confirmed,
 		}
 		r.isLeader = true
+		// A refill may have shortened the log since the election, and no follower could reach the old end.
+		r.epochStart = min(r.epochStart, r.ends.End)
 		r.findUncleanEnd()
 		r.advanceHighWatermark()
 	case HandOver:
