@@ -438,7 +438,7 @@ func (d *disaster) apply(line string, interrupt bool) {
 	if killed > 0 || r.Code == world.Killed {
 		planInterrupted.report()
 	} else if r.Code != 0 && r.Code != exitStale && !d.needsSecondPlan(r.Output()) {
-		d.failf("the plan fails: %v", r.Err())
+		d.failf("the plan fails: %v\n%s", r.Err(), d.site.Run("cluster status").Output())
 	}
 	if r.Code == 0 {
 		planApplied.report()
