@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
+	"chronik.dev/chronik/broker/startup"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -101,31 +102,21 @@ func (c *retentionChange) deletesFrom(t *metadata.Topic) bool {
 	if !after.Delete || !isShorter {
 		return false
 	}
-	return c.Image().HasHistory(t) || c.anyReplica(t, func(l *partition.Log) bool {
-		segments := l.Segments()
-		return c.countExpired(segments, after) > c.countExpired(segments, before)
+	if c.Image().HasHistory(t) {
+		c.awaitHead()
+	}
+	return c.anyReplica(t, func(l *partition.Log) bool {
+		earlierEnd, _ := c.keeper.FindExpiredEnd(l, before.RetentionMs, before.RetentionBytes, c.nowMs)
+		end, isKnown := c.keeper.FindExpiredEnd(l, after.RetentionMs, after.RetentionBytes, c.nowMs)
+		return !isKnown || end > earlierEnd
 	})
 }
 
-// countExpired returns how many of the oldest segments a retention deletes.
-func (c *retentionChange) countExpired(segments []partition.SegmentInfo, limits config.Topic) (count int) {
-	var rest int64
-	for _, s := range segments {
-		rest += s.Bytes
+// awaitHead gives the archiver a moment to read the newest manifest, which dates the archived offsets.
+func (c *retentionChange) awaitHead() {
+	for c.archiver != nil && c.archiver.Status().SummaryHead == 0 && time.Since(c.started) < startup.StorePatience &&
+		c.life.Sleep(rollbackPause/10) {
 	}
-	for _, s := range segments {
-		rest -= s.Bytes
-		isTooLarge := limits.RetentionBytes >= 0 && rest >= limits.RetentionBytes && !s.IsActive
-		isTooOld := limits.RetentionMs >= 0 && s.NewestTimestamp >= 0 && c.nowMs-s.NewestTimestamp > limits.RetentionMs
-		if s.IsEmpty {
-			continue
-		}
-		if !isTooLarge && !isTooOld {
-			break
-		}
-		count++
-	}
-	return count
 }
 
 // expiresOffsets reports whether a commit may be older than a lower offsets.retention.minutes. Without that setting,

@@ -2,6 +2,7 @@ package tiering
 
 import (
 	"context"
+	"math"
 	"path"
 	"slices"
 	"sync"
@@ -56,6 +57,30 @@ func (l limits) selectExcess(segments []partition.SegmentInfo, upTo int64) (exce
 		}
 	}
 	return excess[:selected]
+}
+
+// FindExpiredEnd returns the offset up to which a retention would delete the records of any replica, including its
+// archived offsets. It returns false if the age or the size of those is unknown. It makes no request.
+func (k *Keeper) FindExpiredEnd(l *partition.Log, retentionMs, retentionBytes, nowMs int64) (end int64, isKnown bool) {
+	id, all := node.ReplicaID(l), l.Segments()
+	if h, exists := k.Meta.Image().Archive.Histories[id]; exists {
+		remote := archive.Range{First: h.Start, End: min(h.End, l.LocalStart())}
+		index, err := k.archiver.HistoryIndex(id)
+		if err != nil || index.Reach(remote) < remote.End ||
+			slices.ContainsFunc(index.Within(remote), hasOnlyUndatedRecords) {
+			return 0, false
+		}
+		all = joinParts(index, remote, nil, all)
+	}
+	total := limits{retentionMs, retentionBytes, nowMs}
+	n := len(total.selectExcess(all, math.MaxInt64))
+	if n < len(all) && all[n].IsActive && total.isExpired(all[n]) {
+		n++ // it is rolled, and the next pass deletes it
+	}
+	if n == 0 {
+		return 0, true
+	}
+	return all[n-1].End, true
 }
 
 // Governs reports whether the metadata holds the start of a log, so that only the Keeper may delete its records.

@@ -161,6 +161,22 @@ func TestOnlyRetentionThatDeletesAtOnceIsHeld(t *testing.T) {
 	}
 }
 
+func TestShorterRetentionDatesArchivedOffsets(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := startWithOldRecord(w, 1)
+		m := c.Machines[0]
+		c.MustRun("topic alter ledger --set remote.storage.enable=true --set local.retention.ms=1000 --set segment.ms=1000")
+		time.Sleep(10 * time.Minute)
+		w.Must(checkContains(strings.Join(w.ArchiveDisk().Files(), " "), "/history/"))
+		restartWith(m, m.Settings[1], "log.retention.hours=8760", "log.retention.bytes=1099511627776")
+		c.AwaitHealthy()
+		m.Stop()
+		m.Settings[1] = "log.retention.hours=24"
+		checkHeld(w, c, m, "records of ledger")
+	})
+}
+
 func TestAcceptedRetentionIsNotHeld(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
