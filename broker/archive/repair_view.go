@@ -49,6 +49,16 @@ func OpenForRepair(ctx context.Context, s store.Store, clusterID, head string) (
 	return a, nil
 }
 
+// EndAt makes the archive ignore the manifests after a head, which may be empty.
+func (a *Archive) EndAt(ctx context.Context, head string) (err error) {
+	if head == "" {
+		a.Catalog = NewCatalog()
+	} else if a.Head().GetName() != head {
+		a.Catalog, err = LoadCatalog(ctx, a.Store, &archivepb.Reference{Name: head})
+	}
+	return err
+}
+
 // lastFork returns the first point of the newest fork, or 0.
 func (c *Catalog) lastFork() uint64 {
 	if n := len(c.state.Forks); n > 0 {

@@ -57,6 +57,8 @@ func reportHoldings(r *request, replicas []*holding.Replica) []*heldCopy {
 type archiveLocation struct {
 	ClusterID string `json:"cluster_id"`
 	Head      string `json:"head"`
+	// EndsAtHead means that the manifests after Head may be those of a branch that the operator has dropped.
+	EndsAtHead bool `json:"ends_at_head,omitempty"`
 }
 
 // lack is what the replicas of a partition have and lack together.
@@ -91,6 +93,11 @@ func (d *directory) openArchive(ctx context.Context, at *archiveLocation, resp *
 		return nil, err
 	}
 	a, err := archive.OpenForRepair(ctx, s, at.ClusterID, at.Head)
+	if a != nil && at.EndsAtHead {
+		if err := a.EndAt(ctx, at.Head); err != nil {
+			return nil, err
+		}
+	}
 	if a != nil {
 		resp.Manifest = a.Highest
 		resp.Head = a.Head().GetName()

@@ -103,7 +103,17 @@ func (p *planner) hasDroppedBranch() bool {
 func (p *planner) addArchiveToSurvivors(
 	ctx context.Context, a *quorum.Assessment, survivors []*quorum.Survivor,
 ) []*quorum.Survivor {
-	if a.Loss.IsNothing() || p.hasDroppedBranch() {
+	if p.hasDroppedBranch() {
+		// The archive may have followed that branch, whose later leader epochs would replace the kept records.
+		var all []*quorum.Survivor
+		for _, s := range survivors {
+			s = new(*s)
+			s.AbandonsArchive = true
+			all = append(all, s)
+		}
+		return all
+	}
+	if a.Loss.IsNothing() {
 		return survivors
 	}
 	image := a.Image()

@@ -172,11 +172,13 @@ func (p *planner) chooseArchiveReader() *plannedNode {
 
 // locateArchive returns nil if the operator does without the archive.
 func (p *planner) locateArchive(image *metadata.Image) *archiveLocation {
-	if p.choice.WithoutArchive || image.Archive.IsAbandoned {
+	if p.choice.WithoutArchive || (image.Archive.IsAbandoned && !p.hasDroppedBranch()) {
 		p.tally.addUnread("the archive, because of --without-archive")
 		return nil
 	}
-	return &archiveLocation{ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head}
+	return &archiveLocation{
+		ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head, EndsAtHead: p.hasDroppedBranch(),
+	}
 }
 
 // askAboutArchive sends a request that reads the archive. If that fails, it records why, and returns nil.

@@ -103,7 +103,7 @@ type Survivor struct {
 	ArchivedTopics []metadata.ArchivedTopic `json:"-"`
 	// Archived is the result of Assessment.CompareWithArchive, which a planner adds likewise.
 	Archived raftdump.ArchivedMetadata `json:"-"`
-	// AbandonsArchive means that an operator has rolled the node back on purpose.
+	// AbandonsArchive means that an operator has rolled the node back on purpose, or has chosen its branch.
 	AbandonsArchive bool `json:"-"`
 	// Diagnosis is what `chronik doctor` says about this directory alone. This package does not interpret it.
 	Diagnosis json.RawMessage `json:"diagnosis,omitempty"`

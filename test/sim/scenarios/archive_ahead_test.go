@@ -352,3 +352,36 @@ func TestDoctorSaysThatArchiveIsAhead(t *testing.T) {
 		w.Must(checkContains(in.typeIn(line).Stdout, "archive is ahead"))
 	})
 }
+
+// Two restored nodes have continued the archive, in later leader epochs than the records that only the third one has.
+func TestKeptBranchTakesNothingFromDroppedOne(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting, waitSetting)
+		in.awaitArchive()
+		w.SetStore(world.StoreFailing)
+		old := in.snapshot()
+		in.MustRun("topic create before")
+		in.produce("orders", 9)
+		w.Kill(in.Machines...)
+		w.SetStore(world.StoreUp)
+		for i, m := range in.Machines[:2] {
+			m.SetDisk(old[i])
+			m.Start()
+		}
+		time.Sleep(30 * time.Second)
+		for i := range 25 {
+			in.MustRun(fmt.Sprint("config set topic orders max.message.bytes=", 2_000_000+i))
+			in.MustRun(fmt.Sprint("produce orders dropped -p ", i%3))
+		}
+		time.Sleep(15 * time.Second)
+		in.restart()
+		in.recover(" --keep 3")
+		in.checkRecords()
+		if served := in.MustRun("consume orders --until-end"); strings.Contains(served, "dropped") {
+			w.Fatalf("the kept branch has records of the other one:\n%s", served)
+		}
+		in.awaitArchive()
+		in.AwaitHealthy()
+	})
+}
