@@ -13,7 +13,6 @@ import (
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/client/groupstate"
 	"chronik.dev/chronik/client/session"
-	"chronik.dev/chronik/client/settings"
 	"chronik.dev/chronik/client/trashlist"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/humanize"
@@ -30,8 +29,7 @@ type Overdue struct {
 
 // AssessOverdue returns what the end of a hold deletes.
 func AssessOverdue(s *session.Session) *Overdue {
-	cluster := settings.Target{Kind: settings.Broker}
-	report, err := assessRetention(s, cluster, nil, 0, func(t kadm.TopicDetail, v values) (tightening, bool) {
+	report, err := assessRetention(s, everyBroker, nil, 0, func(t kadm.TopicDetail, v values) (tightening, bool) {
 		if t.IsInternal {
 			return noTightening, true // its compaction removes only the state that a coordinator has replaced
 		}

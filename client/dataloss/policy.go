@@ -158,6 +158,16 @@ type tightening struct {
 // noTightening is the result of a change that deletes nothing more.
 var noTightening = tightening{ms: unlimited, bytes: unlimited}
 
+// add returns what either tightening deletes.
+func (t tightening) add(other tightening) tightening {
+	return tightening{
+		ms: min(t.ms, other.ms), bytes: min(t.bytes, other.bytes), endsTiering: t.endsTiering || other.endsTiering,
+		startsCompacting: t.startsCompacting || other.startsCompacting,
+		startsDeleting:   t.startsDeleting || other.startsDeleting,
+		compactsSooner:   t.compactsSooner || other.compactsSooner,
+	}
+}
+
 func compare(before, after policy) tightening {
 	t := noTightening
 	if after.ms < before.ms {

@@ -255,32 +255,44 @@ func findTightenings(
 	for _, target := range targets {
 		byBroker := map[string]tightening{}
 		for _, p := range topics[target.Name].Partitions {
-			// The leader's settings apply. A broker's own settings count for all its replicas, because each of
-			// them may become the leader.
-			broker := strconv.Itoa(int(p.Leader))
-			if scope.Entity() == "broker" {
-				broker = scope.Name
-				if !slices.ContainsFunc(p.Replicas, func(id int32) bool { return strconv.Itoa(int(id)) == broker }) {
-					continue
+			t := noTightening
+			for _, broker := range listDecidingBrokers(scope, p) {
+				if _, done := byBroker[broker]; !done {
+					v := values{}.add(topicEntries[target])
+					if own, ok := defaults[settings.Target{Kind: settings.Broker, Name: broker}]; ok {
+						v = values{}.add(own).add(overridesOnly(topicEntries[target]))
+					}
+					t, known := change(topics[target.Name], v)
+					if !known {
+						return nil, fmt.Errorf("cannot read the default retention of broker %s", broker)
+					}
+					byBroker[broker] = t
 				}
+				t = t.add(byBroker[broker])
 			}
-			if _, done := byBroker[broker]; !done {
-				v := values{}.add(topicEntries[target])
-				if own, ok := defaults[settings.Target{Kind: settings.Broker, Name: broker}]; ok {
-					v = values{}.add(own).add(overridesOnly(topicEntries[target]))
-				}
-				t, known := change(topics[target.Name], v)
-				if !known {
-					return nil, fmt.Errorf("cannot read the default retention of broker %s", broker)
-				}
-				byBroker[broker] = t
-			}
-			if t := byBroker[broker]; t != noTightening {
+			if t != noTightening {
 				changes[ident.PartitionName{Topic: p.Topic, Partition: p.Partition}] = t
 			}
 		}
 	}
 	return changes, nil
+}
+
+// everyBroker is the scope of the settings that the brokers have now, which differ during a rolling change.
+var everyBroker = settings.Target{Kind: settings.Broker, Name: "*"}
+
+// listDecidingBrokers returns the brokers whose settings count for a partition. The leader's settings apply. A broker's
+// own settings count for all its replicas, because each of them may become the leader.
+func listDecidingBrokers(scope settings.Target, p kadm.PartitionDetail) (brokers []string) {
+	if scope != everyBroker && scope.Entity() != "broker" {
+		return []string{strconv.Itoa(int(p.Leader))}
+	}
+	for _, id := range p.Replicas {
+		if broker := strconv.Itoa(int(id)); scope == everyBroker || broker == scope.Name {
+			brokers = append(brokers, broker)
+		}
+	}
+	return brokers
 }
 
 // brokerDefaults returns the retention settings of each broker, or nil if the client may not read them. The settings of

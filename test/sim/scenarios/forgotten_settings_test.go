@@ -91,6 +91,8 @@ func TestForgottenSettingsPutDeletionsOnHold(t *testing.T) {
 				usual := m.Settings
 				m.Settings = nil
 				checkHeld(w, c, m, "without chronik.archive.url", "log.retention.ms would fall", "records of ledger")
+				// The node may lead nothing now, but its settings apply when it does.
+				w.Must(checkContains(c.MustRun("cluster resume-deletion"), "topic ledger: "))
 				w.Must(checkContains(m.Log(), "--set log.retention.ms=-1"))
 				// The hold outlasts the record of the earlier settings.
 				w.Kill(m)
