@@ -115,7 +115,7 @@ func (l *Loss) listSentences() (sentences []string) {
 	}
 	records := []string{l.describeGone(), l.describeMissingHistory(), l.describeCause(), l.describeForks()}
 	state := []string{l.describeAborted(), l.describeInternal()}
-	for _, text := range slices.Concat(records, unread, l.Other, l.describeGroups(), state) {
+	for _, text := range slices.Concat(records, unread, l.Other, l.DescribeGroups(), state) {
 		if text != "" {
 			sentences = append(sentences, strings.ToUpper(text[:1])+text[1:]+".")
 		}
@@ -187,7 +187,8 @@ func (l *Loss) describeCause() string {
 	return "newer records cannot be counted: " + cause
 }
 
-func (l *Loss) describeGroups() (sentences []string) {
+// DescribeGroups returns a clause for each way in which the loss affects groups.
+func (l *Loss) DescribeGroups() (sentences []string) {
 	misses, ahead, stranded := map[string]int64{}, map[string]int64{}, map[string]int64{}
 	for i := range l.Partitions {
 		p := &l.Partitions[i]

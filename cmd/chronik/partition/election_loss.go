@@ -49,7 +49,7 @@ func (o *uncleanOptions) printLoss(a *output.App, s *session.Session, list []ide
 	if loss == nil {
 		return
 	}
-	output.WriteLines(a.Err, loss.DescribeTable(inventory.DefaultLines))
+	output.WriteLines(a.Err, slices.Concat(loss.DescribeTable(inventory.DefaultLines), loss.DescribeGroups()))
 	if len(loss.Aborted) > 0 {
 		fmt.Fprintf(a.Err, "An election alone may leave transactions hanging; run %s instead.\n",
 			o.admin.RecoverStep().Quoted())

@@ -58,7 +58,10 @@ func TestRecoverKeepsPartitionThatOnlyGroupKnows(t *testing.T) {
 
 func TestElectionDoesNotReuseOffsetsOfGroup(t *testing.T) {
 	t.Parallel()
-	command := func(in *incident) { in.MustRun("partition elect pair-0 --unclean --yes") }
+	command := func(in *incident) {
+		r := in.Run("partition elect pair-0 --unclean --yes")
+		in.w.Must(errors.Join(r.Err(), checkContains(r.Stderr, "groups past the kept records", "readers")))
+	}
 	kafkaClient := func(in *incident) {
 		client := in.Client()
 		defer client.Close()
