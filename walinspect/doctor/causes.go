@@ -313,6 +313,15 @@ var causes = []cause{
 	{
 		code: diagcode.Undecided,
 		matches: func(f *finding.Finding) bool {
+			return f.Verdict == finding.Ambiguous && f.Code == finding.SegmentRolledBack && f.Length == 0
+		},
+		diagnosis: "The WAL is an older copy (%s). The records that were acknowledged after that copy are in no file. " +
+			"If you have the newer wal/, put it back before the node starts.",
+		remedy: StartNode,
+	},
+	{
+		code: diagcode.Undecided,
+		matches: func(f *finding.Finding) bool {
 			return f.Verdict == finding.Ambiguous && !isKafkaIndex(f.File) && f.Code != finding.LossNotAccepted
 		},
 		diagnosis: "The end of the WAL is damaged (%s). This is either an interrupted write or corruption of records " +

@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -15,7 +16,6 @@ import (
 	"chronik.dev/chronik/cmd/chronik/cli/inspect"
 	"chronik.dev/chronik/cmd/chronik/cli/localnode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
-	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/internal/vfs"
@@ -88,7 +88,8 @@ func (o *doctorOptions) explainLock(ctx context.Context, a *output.App, path str
 		if found := o.addClusterProblems(ctx, a.Host, target, &doctor.Diagnosis{}).ClusterProblems; len(found) > 0 {
 			err = fmt.Errorf("%w; its node reports: %s", err, found[0].Text)
 		}
-		return advice.WithNext(err, target.DoctorCommand().Because("to examine it while it runs"))
+		next := target.DoctorCommand().Because("to examine it while it runs")
+		return errors.Join(err, errors.New(next.Next())) // the step gets a line of its own
 	})
 }
 
