@@ -17,6 +17,7 @@ import (
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/archiver"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/archive/store/storetest"
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/storage/batch"
 	"chronik.dev/chronik/broker/storage/partition"
@@ -56,12 +57,12 @@ func startArchiving(t *testing.T, disk vfs.FS, s store.Store, timing archiver.Ti
 	return n
 }
 
-// startWithoutArchive starts a node whose store cannot show the archive.
-func startWithoutArchive(t *testing.T, disk vfs.FS, s store.Store) *brokertest.Node {
+// startWithoutArchive starts a node during an outage of its store, so that it notices no rollback.
+func startWithoutArchive(t *testing.T, disk vfs.FS, s *storetest.Memory) *brokertest.Node {
 	t.Helper()
-	n := newArchiving(t, disk, ArchiveOptions{Store: s, Timing: fastArchive}, "chronik.disk.reserve.bytes=800000000")
-	n.Start()
-	return n
+	s.SetFault(func(context.Context, store.Operation, string, func() error) error { return errors.New("an outage") })
+	defer s.SetFault(nil)
+	return startArchiving(t, disk, s, fastArchive)
 }
 
 // singleLog creates a topic with one partition on a single node.
