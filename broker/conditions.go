@@ -7,7 +7,6 @@ import (
 
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/metadata"
-	"chronik.dev/chronik/broker/storage/datadir"
 )
 
 // maxConditionsPerKind limits how many conditions of one kind a node describes individually.
@@ -73,11 +72,11 @@ func (b *Broker) RefreshConditions(ctx context.Context) { b.monitor.Refresh(ctx)
 // holdAfterPossibleLoss puts deletions on hold, because a leader lacks records that may have been acknowledged. Its
 // disk may have gone back in time. The hold keeps the loss in the status of every node until an operator ends it.
 func (b *Broker) holdAfterPossibleLoss(message string) {
-	if b.deletions.HoldReason() != "" {
-		return // an operator must act already, and the earlier reason must stay visible
+	if b.hasHeldForLoss.Swap(true) && b.deletions.HoldReason() != "" {
+		return // the reason already points to the incident log
 	}
 	reason := fmt.Sprintf("%s; the incident log of node %d lists all such partitions", message, b.env.NodeID)
-	if err := b.deletions.Hold(datadir.DatedHoldReason(reason, b.clock.Now())); err != nil {
+	if err := b.addToHold(reason); err != nil {
 		b.env.Logger.Error("only the incident log reports a possible loss of records", "error", err)
 	}
 }

@@ -31,14 +31,16 @@ func (b *Broker) CompareWithMembers(ctx context.Context) (config.Weakening, erro
 // HoldDeletions puts deletions on hold because of the node's settings. The hold is in effect even after an error, but
 // may then not outlast this process.
 func (b *Broker) HoldDeletions(cause string) error {
-	reason := "the settings of a node have changed: " + cause + "; if that is a mistake, correct them first"
-	// An operator who ends the hold must still see why it began.
-	if earlier := b.Image().DeletionHold; strings.Contains(earlier, cause) {
-		reason = earlier
-	} else if earlier != "" {
-		reason = earlier + "; also, " + reason
-	} else {
-		reason = datadir.DatedHoldReason(reason, b.clock.Now())
+	return b.addToHold("the settings of a node have changed: " + cause + "; if that is a mistake, correct them first")
+}
+
+// addToHold puts deletions on hold. An operator who ends the hold must still see its earlier reasons.
+func (b *Broker) addToHold(cause string) error {
+	reason := b.Image().DeletionHold
+	if reason == "" {
+		reason = datadir.DatedHoldReason(cause, b.clock.Now())
+	} else if !strings.Contains(reason, cause) {
+		reason += "; also, " + cause
 	}
 	return b.deletions.HoldAgain(reason)
 }
