@@ -43,7 +43,11 @@ func (b *Broker) checkArchiveUnused(ctx context.Context) error {
 				"cluster: check that the data directory is mounted; to restore that cluster, add --restore with this "+
 				"URL and --continue-archive; to create a new one, give it a URL of its own", b.env.Dir.Path(),
 				b.env.Static.ArchiveURL())
-		case v.Result != startup.Wait:
+		case v.Result == startup.Hold:
+			b.env.Logger.Warn("the node creates a new cluster, and cannot tell whether its store has the archive of an "+
+				"earlier one", "cause", listing.err, "next", "if the node has had data, stop it, and mount its volume")
+			return nil
+		case v.Result == startup.Serve:
 			return nil
 		case !tick.Sleep(ctx, rollbackPause):
 			return fmt.Errorf("check that the archive is unused: %w", errors.Join(listing.err, ctx.Err()))
@@ -116,7 +120,7 @@ func (b *Broker) markArchiveBy(ctx context.Context, v startup.Verdict, found arc
 // admit does what must precede the registration.
 func (b *Broker) admit(v startup.Verdict, found archiveFinding) {
 	switch {
-	case v.Has(startup.Uncompared):
+	case v.Has(startup.Uncompared) && found.state == startup.Silent:
 		b.env.Logger.Warn("the node serves without its archive; the backup continues when it has been compared with "+
 			"the cluster", "cause", found.detail, "next", condition.ArchiveStatusStep.Line())
 	case !v.Has(startup.LaterLogs):
@@ -137,9 +141,12 @@ func (b *Broker) admit(v startup.Verdict, found archiveFinding) {
 }
 
 func (b *Broker) reportLaterArchive() {
-	next := condition.RecoverStep.Line()
-	b.incidents.WarnOnce("the node serves no clients, because it would reuse offsets", laterArchive, next)
-	b.env.ReportWait("a recovery: "+laterArchive, next)
+	cause, next := laterArchive, condition.RecoverStep.Line()
+	if b.home.Move.MayBeCopy() {
+		cause += "; the data directory " + b.home.DescribeMove() + ", so its original may still write to that archive"
+	}
+	b.incidents.WarnOnce("the node serves no clients, because it would reuse offsets", cause, next)
+	b.env.ReportWait("a recovery: "+cause, next)
 	if b.archiveQuery != nil {
 		b.archiveQuery.isAwaited.Store(false)
 	}

@@ -114,11 +114,10 @@ func (b *Broker) ArchiveStatus() (s archiver.Status, ok bool) {
 	return b.archiver.Status(), true
 }
 
-// isRecoveringArchive reports whether a recovery or a repair may have left records in the archive for a refill. Each
-// one that loses metadata puts deletions on hold.
+// isRecoveringArchive reports whether an unfinished recovery has counted on the archive's newest manifest.
 func (b *Broker) isRecoveringArchive() bool {
 	work := b.ReadFollowUp()
-	return (work != nil && work.ArchiveManifest > 0) || b.deletions.HoldReason() != ""
+	return work != nil && work.ArchiveManifest > 0
 }
 
 // archiveConditions returns the problems of the archive. Until a recovery has continued the backup, it stops at the
@@ -129,7 +128,7 @@ func (b *Broker) archiveConditions() []condition.Condition {
 		if c.Kind != condition.ArchiveStopped {
 			continue
 		}
-		if w := b.ReadFollowUp(); w != nil && w.ArchiveManifest > 0 {
+		if b.isRecoveringArchive() {
 			all[i].Next = advice.Text("wait: the recovery continues the backup; if this persists: " + c.Next.String())
 		}
 	}

@@ -6,36 +6,44 @@ import (
 
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/startup"
-	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/tick"
 )
 
 // A node whose directory may be a copy says so to the writer of the archive, until its cluster commits a new head. That
-// takes a majority of voters that have not moved, or a take-over by an operator.
+// takes a majority of voters that have not moved, or a take-over by an operator. A node without a record of its place
+// also waits for that head, because it may have joined a copy.
 
 // archiveHome is what the startup has learned from datadir.ArchiveHomeFile.
 type archiveHome struct {
 	startup.Place
-	// head is that of the cluster when a node that may be a copy was admitted. It is nil before that.
+	// head is that of the cluster when the node was admitted. It is nil before that.
 	head atomic.Pointer[string]
+}
+
+func (h *archiveHome) needsConfirmation() bool { return h.Move.MayBeCopy() || !h.IsRecorded() }
+
+// isUnconfirmed reports whether the place still waits for its confirmation, in a cluster that has committed a head.
+func (h *archiveHome) isUnconfirmed(head string) bool {
+	own := h.head.Load()
+	return h.needsConfirmation() && (own == nil || (*own != "" && *own == head))
 }
 
 // confirmPlace records the place of an admitted node, unless the cluster has yet to confirm it. The metadata must be
 // current, because an older head that the node catches up with would look like a new one.
 func (b *Broker) confirmPlace() {
 	head := b.Image().Archive.Head
-	if b.home.Recorded != b.home.Now && (!b.home.Move.MayBeCopy() || head == "") {
+	if !b.home.needsConfirmation() || head == "" {
 		b.recordPlace()
 	}
 	b.home.head.Store(&head)
 }
 
-// watchArchiveHome records the place of a node that may be a copy, once its cluster has continued the archive.
+// watchArchiveHome records a place that needs a confirmation, once the cluster has continued the archive.
 func (b *Broker) watchArchiveHome() {
 	// The last look follows the shutdown, which commits a head too.
-	for isRunning := b.home.Move.MayBeCopy(); isRunning; {
+	for isRunning := b.home.needsConfirmation(); isRunning; {
 		isRunning = tick.Sleep(b.life.Alive(), rollbackPause)
-		if b.describeMove(b.Image().Archive.Head) == "" {
+		if !b.home.isUnconfirmed(b.Image().Archive.Head) {
 			b.recordPlace()
 			return
 		}
@@ -43,17 +51,20 @@ func (b *Broker) watchArchiveHome() {
 }
 
 func (b *Broker) recordPlace() {
-	if err := b.env.Dir.SetMarker(datadir.ArchiveHomeFile, b.home.Now); err != nil {
+	if err := b.env.Dir.WriteArchiveHome(b.home.Now); err != nil {
 		b.env.Logger.Warn("cannot record the place from which the node uses its archive", "error", err)
 	}
 }
 
-// describeMove returns why this node may belong to a copy of the cluster that has committed a head, or "".
-func (b *Broker) describeMove(head string) string {
-	if own := b.home.head.Load(); !b.home.Move.MayBeCopy() || (own != nil && *own != head) {
-		return ""
+// describeMove implements archiver.Options.DescribeMove.
+func (b *Broker) describeMove(head string) (move string, isKnown bool) {
+	switch {
+	case !b.home.isUnconfirmed(head):
+		return "", true
+	case !b.home.Move.MayBeCopy():
+		return "", false
 	}
-	return fmt.Sprintf("the data directory of node %d %s", b.env.NodeID, b.home.DescribeMove())
+	return fmt.Sprintf("the data directory of node %d %s", b.env.NodeID, b.home.DescribeMove()), true
 }
 
 // listVoters returns the node IDs of the voters, with -1 for one that is unknown.

@@ -89,7 +89,7 @@ func (d *Draft) countLoss() *inventory.Loss {
 	image := d.readImage()
 	var stored *archive.Archive
 	if len(image.Archive.Histories) > 0 && len(wanted) > 0 {
-		stored, _ = d.openArchive(image.ClusterID, image.Archive.Head) // the refills report an error
+		stored, _ = d.openOwnBranch(image) // the refills report an error
 	}
 	var counted []inventory.Partition
 	for i, w := range wanted {

@@ -172,6 +172,7 @@ func rebuildRaft(d *Draft, dir *raftdump.Dir, r *raftdump.RecoverableState, hard
 	r.State.SkipProducerIDs(skippedIDs)
 	if !loss.IsNothing() {
 		loss.ArchivedAt = newer.Time
+		r.State.MarkArchive(metadata.RecoveredWriter)
 		r.State.MarkArchive(metadata.DepartedMark)
 	}
 	index := r.State.Image().Index

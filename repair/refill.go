@@ -79,9 +79,19 @@ func (d *Draft) openArchive(clusterID, head string) (*archive.Archive, error) {
 	if s == nil || err != nil {
 		return nil, err
 	}
-	s = store.WithRetry(s, store.Retry{Attempts: 4, Within: 5 * time.Second, Pause: 100 * time.Millisecond})
-	return archive.OpenForRepair(context.Background(), s, clusterID, head)
+	return archive.OpenForRepair(context.Background(), store.WithRetry(s, storeRetry), clusterID, head)
 }
+
+// openOwnBranch is archive.OpenOwnBranch for the node's store.
+func (d *Draft) openOwnBranch(image *metadata.Image) (*archive.Archive, error) {
+	s, err := d.openStore()
+	if s == nil || err != nil {
+		return nil, err
+	}
+	return archive.OpenOwnBranch(context.Background(), store.WithRetry(s, storeRetry), image)
+}
+
+var storeRetry = store.Retry{Attempts: 4, Within: 5 * time.Second, Pause: 100 * time.Millisecond}
 
 // hasSources reports whether anything outside the cluster may have records of the directory.
 func (d *Draft) hasSources() bool {
@@ -106,7 +116,7 @@ func (d *Draft) findRefills() ([]*refilledLog, error) {
 	if err != nil || len(damaged) == 0 {
 		return nil, err
 	}
-	opened, unreadable := d.openArchive(image.ClusterID, image.Archive.Head)
+	opened, unreadable := d.openOwnBranch(image)
 	sources := refill.NewSources(opened, d.base, d.Dir)
 	marks := datadir.ReadRefills(d.base, d.Dir)
 	d.refilled = map[string]*refilledLog{}

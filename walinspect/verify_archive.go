@@ -78,7 +78,7 @@ func FindRollback(
 	if err := probeStore(ctx, s); err != nil {
 		return nil, err
 	}
-	a, err := archive.OpenForRepair(ctx, s, image.ClusterID, image.Archive.Head)
+	a, err := archive.OpenOwnBranch(ctx, s, image)
 	if a == nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"chronik.dev/chronik/broker/archive/archivepb"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/internal/ident"
 )
@@ -49,11 +50,24 @@ func OpenForRepair(ctx context.Context, s store.Store, clusterID, head string) (
 	return a, nil
 }
 
+// OpenOwnBranch is OpenForRepair for the records of a cluster with the given metadata. If the cluster may have forked,
+// the result has nothing of the other branch.
+func OpenOwnBranch(ctx context.Context, s store.Store, image *metadata.Image) (*Archive, error) {
+	state := image.Archive
+	a, err := OpenForRepair(ctx, s, image.ClusterID, state.Head)
+	if a != nil && state.MayHaveForked() && IsUnknownManifest(state.Head, state.Writers, a.Head().GetName()) {
+		if err := a.EndAt(ctx, state.Head); err != nil {
+			return nil, err
+		}
+	}
+	return a, err
+}
+
 // EndAt makes the archive ignore the manifests after a head, which may be empty.
 func (a *Archive) EndAt(ctx context.Context, head string) (err error) {
 	if head == "" {
 		a.Catalog = NewCatalog()
-	} else if a.Head().GetName() != head {
+	} else {
 		a.Catalog, err = LoadCatalog(ctx, a.Store, &archivepb.Reference{Name: head})
 	}
 	return err

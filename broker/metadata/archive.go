@@ -66,6 +66,12 @@ func (a *Archive) IsRolledBack() bool { return a.wasFoundAhead && !a.HasDeparted
 // a rollback.
 func (a *Archive) FollowsHead() bool { return a.Head != "" && !a.HasDeparted }
 
+// MayHaveForked reports whether the cluster has served from its head without knowing the later manifests. They may then
+// have other records at the same offsets and leader epochs. After a recovery, they continue the logs instead.
+func (a *Archive) MayHaveForked() bool {
+	return a.Head != "" && a.HasDeparted && !slices.Contains(a.Writers, RecoveredWriter)
+}
+
 // changeArchive returns a copy of the archive's state that the command may modify. Its maps and slices are shared.
 func (e *edit) changeArchive() *Archive {
 	e.Archive = new(*e.Archive)

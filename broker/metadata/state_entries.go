@@ -110,6 +110,10 @@ const (
 	AbandonedMark  = "abandoned"
 )
 
+// RecoveredWriter precedes DepartedMark if the cluster has lost metadata, and not its place in the archive. It is an
+// ordinary ID, which writes no manifest.
+const RecoveredWriter = "recovered"
+
 // addEntry adds a writer or a mark. It modifies a, but no slice that a shares.
 func (a *Archive) addEntry(id string, format uint32) {
 	if format < metapb.StateFormat {

@@ -187,7 +187,8 @@ func (pt *Participant) continueArchive(ctx context.Context, manifest uint64) err
 	ctx, cancel := context.WithTimeout(ctx, followUpTimeout)
 	defer cancel()
 	state, err := pt.opts.Archiver.TakeOver(ctx, false, archiver.KeepLostHistory)
-	isOwn := state.GetClusterId() == pt.parts.Env.ClusterID()
+	// An idle original writes no manifest for a minute, so only an operator can say that a copy has replaced it.
+	isOwn := state.GetClusterId() == pt.parts.Env.ClusterID() && !state.GetMayBeCopy()
 	if err == nil && state.GetNeeded() && isOwn && state.GetManifest() == manifest {
 		_, err = pt.opts.Archiver.TakeOver(ctx, true, archiver.KeepLostHistory)
 	}

@@ -66,7 +66,7 @@ func describePlace(fsys vfs.FS, cfg *config.Config, dir, hostname string) datadi
 		home.Directory = absolute
 	}
 	// Some network file systems choose new inodes at each mount, so only the time of the creation is compared.
-	if id, err := vfs.Identify(fsys, dir); err == nil {
+	if id, err := vfs.Identify(fsys, filepath.Join(dir, datadir.ArchiveHomeFile)); err == nil {
 		home.BirthNS = id.BirthNS
 	}
 	address := cfg.AdvertisedPeerListener()
@@ -125,8 +125,11 @@ func isInContainer(fsys vfs.FS) bool {
 		slices.ContainsFunc([]string{"/.dockerenv", "/run/.containerenv", config.ImageEntrypoint}, exists)
 }
 
+// IsRecorded reports whether the directory has a record of its earlier place.
+func (p Place) IsRecorded() bool { return p.Recorded.Store != "" }
+
 // IsStoreNew reports whether chronik.archive.url has changed.
-func (p Place) IsStoreNew() bool { return p.Recorded.Store != "" && p.Recorded.Store != p.Now.Store }
+func (p Place) IsStoreNew() bool { return p.IsRecorded() && p.Recorded.Store != p.Now.Store }
 
 // DescribeMove returns a clause whose subject is the data directory. It is empty if the directory has stayed.
 func (p Place) DescribeMove() string {

@@ -39,7 +39,32 @@ func createDirectory(path string) error {
 		return err
 	}
 	defer dir.Close()
-	return dir.SetMarker(datadir.ArchiveHomeFile, FindPlace(vfs.OS, config.New(), path, "db1").Now)
+	return dir.WriteArchiveHome(FindPlace(vfs.OS, config.New(), path, "db1").Now)
+}
+
+// A mount point stays the same directory, whatever is restored into it.
+func TestRestoreIntoSameDirectoryIsNoticed(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, datadir.ArchiveHomeFile)
+	if err := createDirectory(dir); err != nil {
+		t.Fatal(err)
+	}
+	first, _ := vfs.Identify(vfs.OS, file)
+	if first.BirthNS == 0 {
+		t.Skip("the file system does not record when a file was created")
+	}
+	earlier, err := os.ReadFile(file)
+	// The clock of a file system is coarse.
+	for later := first; err == nil && later.BirthNS == first.BirthNS; later, _ = vfs.Identify(vfs.OS, file) {
+		err = createDirectory(dir)
+	}
+	if got := FindPlace(vfs.OS, config.New(), dir, "db1").Move; err != nil || got != Stayed {
+		t.Fatalf("after another start: got the move %d and %v, want none", got, err)
+	}
+	err = os.WriteFile(file, earlier, 0o600)
+	if got := FindPlace(vfs.OS, config.New(), dir, "db1").Move; err != nil || got != Restored {
+		t.Errorf("after a restore in place: got the move %d and %v, want %d", got, err, Restored)
+	}
 }
 
 func TestOnlyACopyLeavesAnOriginal(t *testing.T) {

@@ -59,7 +59,8 @@ type Options struct {
 	// HadHistory, if it is not nil, reports what this node remembers of a partition apart from the metadata.
 	HadHistory func(ident.TopicPartition) bool
 	// DescribeMove returns why this node may belong to a copy of the cluster that has committed a head, or "".
-	DescribeMove func(head string) string
+	// isKnown is false if the node has no record of its earlier place.
+	DescribeMove func(head string) (move string, isKnown bool)
 	// Voters returns the node IDs of the controller quorum.
 	Voters func() []int32
 	// IsRecovering reports whether manifests that the metadata does not know may continue the logs.
@@ -210,7 +211,7 @@ func (a *Archiver) serve(ctx context.Context, request *archiverpb.Request) (r *a
 		a.isCompared.Store(true)
 		r.Uploaded, err = a.uploader.upload(ctx, body.Upload)
 	case *archiverpb.Request_Place:
-		r.Move = a.DescribeMove(body.Place.GetHead())
+		r.Move, r.KnowsPlace = a.DescribeMove(body.Place.GetHead())
 	case *archiverpb.Request_LowDisk:
 		a.histories.noteLowDisk(body.LowDisk.GetNode())
 	case *archiverpb.Request_Flush, *archiverpb.Request_TakeOver, *archiverpb.Request_Check:

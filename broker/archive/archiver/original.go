@@ -1,9 +1,9 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 
 	"chronik.dev/chronik/broker/archive/archiver/archiverpb"
@@ -25,29 +25,38 @@ func (w *writer) checkOriginal(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, w.Timing.Failover/3)
 	defer cancel()
 	request := &archiverpb.Request{Body: &archiverpb.Request_Place{Place: &archiverpb.Place{Head: head}}}
-	moves, errs := make([]string, len(voters)), make([]error, len(voters))
+	responses, errs := make([]*archiverpb.Response, len(voters)), make([]error, len(voters))
 	var calls sync.WaitGroup
 	for i, id := range voters {
-		calls.Go(func() {
-			var response *archiverpb.Response
-			response, errs[i] = w.call(ctx, id, request)
-			moves[i] = response.GetMove()
-		})
+		calls.Go(func() { responses[i], errs[i] = w.call(ctx, id, request) })
 	}
 	calls.Wait()
-	moves = slices.DeleteFunc(moves, func(move string) bool { return move == "" })
-	if startup.Decide(startup.Evidence{Voters: len(voters), MovedVoters: len(moves)}).Has(startup.CopiedCluster) {
+	var moves []string
+	var silent, stayed int
+	for i, r := range responses {
+		switch {
+		case errs[i] != nil:
+			silent++
+		case r.GetMove() != "":
+			moves = append(moves, r.GetMove())
+		case r.GetKnowsPlace():
+			stayed++
+		default:
+			// A voter that has only just joined says nothing about the cluster, because a copy can grow too.
+		}
+	}
+	e := startup.Evidence{Voters: len(moves) + stayed + silent, MovedVoters: len(moves)}
+	if startup.Decide(e).Has(startup.CopiedCluster) {
 		return &StopError{
 			Reason: moves[0] + ", so this cluster may be a copy, and the archive that of its original",
 			Next: "if this is a copy beside its original, give it its own chronik.archive.url first; then continue " +
 				"the backup with " + advice.Command("archive take-over").Switch("--apply").Line(),
+			mayBeCopy: true,
 		}
 	}
-	// A copy must not pass because its voters respond late. One voter that has stayed shows that it is not cut off from
-	// the original.
-	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
-	if len(moves) > 0 && len(moves)+len(errs) == len(voters) {
-		return fmt.Errorf("%s, and no other voter says whether it has moved too: %w", moves[0], errs[0])
+	// A copy must not pass because its voters respond late.
+	if len(moves) > 0 && stayed == 0 {
+		return fmt.Errorf("%s, and no other voter says whether it has moved too: %w", moves[0], cmp.Or(errs...))
 	}
 	return nil
 }

@@ -25,6 +25,7 @@ type StopError struct {
 	Reason, Next string
 	lacksHead    bool
 	isDisplaced  bool // another cluster has continued the archive
+	mayBeCopy    bool // most voters have moved
 }
 
 func (e *StopError) Error() string { return e.Reason }
@@ -90,6 +91,15 @@ func checkBeforeWriting(ctx context.Context, s store.Store, state *metadata.Arch
 	newest, err := archive.NewestManifests(ctx, s)
 	if err != nil {
 		return err
+	}
+	if state.Head == "" && len(newest) > 0 && archive.IsUnknownManifest("", state.Writers, newest[0].Name) {
+		return &StopError{
+			Reason: fmt.Sprintf("the archive has manifest %d, which this cluster did not write: it has never had a "+
+				"backup there", newest[0].Number),
+			Next: "if this cluster should have other data, stop it, and mount its data directories; otherwise give " +
+				"it its own chronik.archive.url, or make it continue the archive with " + takeOverCommand,
+			isDisplaced: true,
+		}
 	}
 	if number, _, _ := archive.ParseManifestName(state.Head); len(newest) > 0 && newest[0].Number > number+1 {
 		return foreignManifest(newest[0])
@@ -210,7 +220,7 @@ func (a *Archiver) TakeOver(ctx context.Context, apply bool, acceptLoss int64) (
 func (w *writer) takeOver(
 	ctx, caller context.Context, stop *StopError, r *archiverpb.TakeOver,
 ) (*archiverpb.TakenOver, error) {
-	result := &archiverpb.TakenOver{Needed: true, Stopped: stop.Reason}
+	result := &archiverpb.TakenOver{Needed: true, Stopped: stop.Reason, MayBeCopy: stop.mayBeCopy}
 	a, err := openToAdopt(ctx, w.Store)
 	if err == nil && a.Highest > 0 {
 		var now time.Time

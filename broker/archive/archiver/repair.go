@@ -45,24 +45,16 @@ func (a *Archiver) checkAfterDamage(ctx context.Context) {
 // openNewest reads no manifest if the node has the store's newest one.
 func (a *Archiver) openNewest(ctx context.Context) (*archive.Archive, error) {
 	image := a.Image()
-	openOwn := func() (*archive.Archive, error) {
+	if image.Archive.IsAbandoned {
 		own, err := archive.LoadCatalog(ctx, a.Store, headOf(image.Archive))
 		if err != nil {
 			return nil, err
 		}
 		return &archive.Archive{Catalog: own, Store: a.Store}, nil
 	}
-	if image.Archive.IsAbandoned {
-		return openOwn()
-	}
 	newest, err := archive.NewestManifests(ctx, a.Store)
 	if err != nil {
 		return nil, err
-	}
-	// A cluster that has served after a rollback may have used the offsets and leader epochs of the archive again.
-	if state := image.Archive; state.HasDeparted && state.Head != "" && len(newest) > 0 && !a.IsRecovering() &&
-		archive.IsUnknownManifest(state.Head, state.Writers, newest[0].Name) {
-		return openOwn()
 	}
 	var known *archive.Catalog
 	a.heads.view(func(head, _ *archive.Catalog) {
@@ -74,7 +66,10 @@ func (a *Archiver) openNewest(ctx context.Context) (*archive.Archive, error) {
 	if known != nil {
 		return &archive.Archive{Catalog: known, Store: a.Store}, nil
 	}
-	return archive.OpenForRepair(ctx, a.Store, image.ClusterID, image.Archive.Head)
+	if a.IsRecovering() {
+		return archive.OpenForRepair(ctx, a.Store, image.ClusterID, image.Archive.Head)
+	}
+	return archive.OpenOwnBranch(ctx, a.Store, image)
 }
 
 // Removals knows the partitions from which an operator has removed records. Such a partition is uploaded again, so that

@@ -117,11 +117,11 @@ func (r *Report) CheckSafeguards(fsys vfs.FS, cfg *config.Config, dataDir string
 	if possible == "" {
 		return
 	}
-	when := " if that deletes anything at once"
+	when := "if that deletes anything at once"
 	if certain != "" {
-		when = ""
+		when = "unless the cluster has ended its backup"
 	}
-	r.Holds = append(r.Holds, fmt.Sprintf("%s, so the next start puts deletions on hold%s; to accept the change "+
+	r.Holds = append(r.Holds, fmt.Sprintf("%s, so the next start puts deletions on hold %s; to accept the change "+
 		"beforehand, add the setting %s", w.Describe(config.Backup, config.Retention), when, w.Consent()))
 }
 

@@ -3,7 +3,6 @@ package datadir
 import (
 	"cmp"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -68,16 +67,9 @@ func WriteCleanEnds(fsys vfs.FS, path string, ends CleanEnds) error {
 	slices.SortFunc(file.Partitions, func(a, b storedCleanEnd) int {
 		return cmp.Or(cmp.Compare(a.TopicID, b.TopicID), cmp.Compare(a.Partition, b.Partition))
 	})
-	name := filepath.Join(path, CleanStopFile)
-	return vfs.WriteFileWith(fsys, name, func(f vfs.File) (err error) {
-		// The file names itself, and not the directory, because a restore may copy files into the same directory.
-		if file.File, err = vfs.Identify(fsys, name+vfs.TempSuffix); err != nil {
-			return err
-		}
-		data, err := json.Marshal(file)
-		if err == nil {
-			_, err = f.WriteAt(append(data, '\n'), 0)
-		}
-		return err
+	// The file names itself, and not the directory, because a restore may copy files into the same directory.
+	return writeIdentified(fsys, filepath.Join(path, CleanStopFile), func(id vfs.FileID) any {
+		file.File = id
+		return file
 	})
 }

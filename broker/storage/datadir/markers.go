@@ -71,9 +71,33 @@ type Rollback struct {
 type ArchiveHome struct {
 	Store     string `json:"store"` // a digest of chronik.archive.url
 	Directory string `json:"directory"`
-	BirthNS   int64  `json:"birthNs,omitempty"`  // see vfs.FileID
+	BirthNS   int64  `json:"birthNs,omitempty"`  // of this file; see vfs.FileID
 	Hostname  string `json:"hostname,omitempty"` // of the machine
 	Host      string `json:"host,omitempty"`     // of the advertised peer address, if it is a name
+}
+
+// WriteArchiveHome replaces ArchiveHomeFile, and sets BirthNS to that of the new file. A node does that at every start,
+// so that a restore changes the file even if it copies into the same directory.
+func (d *Dir) WriteArchiveHome(home ArchiveHome) error {
+	return writeIdentified(d.fsys, d.Path(ArchiveHomeFile), func(id vfs.FileID) any {
+		home.BirthNS = id.BirthNS
+		return home
+	})
+}
+
+// writeIdentified durably replaces a marker file whose content depends on the ID of that very file.
+func writeIdentified(fsys vfs.FS, name string, content func(vfs.FileID) any) error {
+	return vfs.WriteFileWith(fsys, name, func(f vfs.File) error {
+		id, err := vfs.Identify(fsys, name+vfs.TempSuffix)
+		if err != nil {
+			return err
+		}
+		data, err := json.Marshal(content(id))
+		if err == nil {
+			_, err = f.WriteAt(append(data, '\n'), 0)
+		}
+		return err
+	})
 }
 
 // ReadMarker decodes a marker file of the directory at path into v, and reports whether the file exists.

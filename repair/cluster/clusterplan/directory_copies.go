@@ -57,8 +57,9 @@ func reportHoldings(r *request, replicas []*holding.Replica) []*heldCopy {
 type archiveLocation struct {
 	ClusterID string `json:"cluster_id"`
 	Head      string `json:"head"`
-	// EndsAtHead means that the manifests after Head may be those of a branch that the operator has dropped.
-	EndsAtHead bool `json:"ends_at_head,omitempty"`
+	// EndsAtHead means that the manifests after Head may be those of another branch, unless Writers explain them.
+	EndsAtHead bool     `json:"ends_at_head,omitempty"`
+	Writers    []string `json:"writers,omitempty"`
 }
 
 // lack is what the replicas of a partition have and lack together.
@@ -93,7 +94,7 @@ func (d *directory) openArchive(ctx context.Context, at *archiveLocation, resp *
 		return nil, err
 	}
 	a, err := archive.OpenForRepair(ctx, s, at.ClusterID, at.Head)
-	if a != nil && at.EndsAtHead {
+	if a != nil && at.EndsAtHead && archive.IsUnknownManifest(at.Head, at.Writers, a.Head().GetName()) {
 		if err := a.EndAt(ctx, at.Head); err != nil {
 			return nil, err
 		}

@@ -30,6 +30,9 @@ func (p *planner) askForOffers(ctx context.Context) {
 	var damagedPack string
 	for _, n := range where(p.nodes, func(n *plannedNode) bool { return byNode[n] != nil }) {
 		r := &request{Op: opOffers, Archive: p.locateArchive(p.image), IsBrief: p.isRecount}
+		if r.Archive != nil && p.image.Archive.MayHaveForked() {
+			r.Archive.EndsAtHead = true
+		}
 		for _, e := range byNode[n] {
 			r.Lacks = append(r.Lacks, p.describeLack(e))
 		}
@@ -178,6 +181,7 @@ func (p *planner) locateArchive(image *metadata.Image) *archiveLocation {
 	}
 	return &archiveLocation{
 		ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head, EndsAtHead: p.hasDroppedBranch(),
+		Writers: image.Archive.Writers,
 	}
 }
 

@@ -192,6 +192,7 @@ func (d *decision) completeMetadata() error {
 	d.Caveats = append(d.Caveats, archived.AdoptSettings(d.state, survived)...)
 	d.state.AdoptHistories(d.best.ArchivedTopics)
 	if d.MetadataLoss != nil {
+		d.state.MarkArchive(metadata.RecoveredWriter)
 		d.state.MarkArchive(metadata.DepartedMark)
 	}
 	if d.best.AbandonsArchive {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/archive/restore"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/vfs"
@@ -71,6 +72,48 @@ func TestMostVotersDecideAboutCopy(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The original has continued, and is idle when an operator recovers its copy.
+func TestRecoveredCopyDoesNotDisplaceIdleOriginal(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 1, archiveSetting)
+		in.awaitArchive()
+		in.Stop()
+		in.copyDirectory(in.node(1))
+		in.restart()
+		in.archiveMore()
+		in.Stop()
+		before := w.ArchiveDisk().Files()
+		in.startCopies()
+		w.Must(checkContains(in.node(1).Log(), "its original may still write"))
+		in.recover("")
+		in.checkRecords()
+		time.Sleep(2 * time.Minute)
+		w.Must(checkContains(in.Run("cluster status").Output(), "may be a copy"))
+		if after := w.ArchiveDisk().Files(); !slices.Equal(before, after) {
+			w.Fatalf("the copy has changed the objects of the archive from\n%q\nto\n%q", before, after)
+		}
+	})
+}
+
+// A voter without a record of its place, such as one that has joined the copy, does not outvote one that has moved.
+func TestVoterWithoutPlaceDoesNotVouchForCopy(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting)
+		in.awaitArchive()
+		in.crash()
+		in.remove(in.node(2), datadir.ArchiveHomeFile)
+		in.remove(in.node(3), datadir.ArchiveHomeFile)
+		for range 2 {
+			in.node(1).Start(in.copyDirectory(in.node(1))...)
+			in.restart()
+			w.Must(checkContains(in.Run("archive status --wait 30s").Output(), "may be a copy"))
+			in.crash()
+		}
+	})
 }
 
 func TestTakeOverOfMovedClusterUploadsNothingTwice(t *testing.T) {

@@ -35,7 +35,7 @@ func (in *incident) checkNodesAwaitStore() {
 	in.w.Must(checkContains(in.Run("cluster status").Output(), "waits for the archive: ", "make the store readable"))
 	in.w.Must(checkContains(in.Run("topic list").Output(), "cannot read its archive"))
 	diagnosis := in.w.Exec(world.Command{Line: "doctor " + in.copyDirectory(in.node(1))[1]})
-	in.w.Must(checkContains(diagnosis.Output(), "waits for the archive", "--live"))
+	in.w.Must(checkContains(diagnosis.Output(), "waits for the archive", "\nnext: ", "--live"))
 }
 
 func TestNodesServeWithoutStore(t *testing.T) {
@@ -106,10 +106,11 @@ func TestRefillTakesNothingFromOtherBranch(t *testing.T) {
 		in.restart()
 		in.archiveMore()
 		in.revertTo(old)
-		w.SetStore(world.StoreFailing)
-		in.restart()
+		// The start without the URL also puts deletions on hold, as a recovery does.
+		in.Start("--set", withoutConsent, "--set", "chronik.archive.url=")
+		w.Must(awaitReady(in.Machines))
+		w.Must(checkContains(in.Run("cluster status").Output(), "deletions are on hold"))
 		in.MustRun("produce orders unchecked -p 0")
-		w.SetStore(world.StoreUp)
 		in.Stop()
 		// A node that has lost its marks compares every log with the archive.
 		w.Must(vfs.WriteFile(in.node(1).Disk(), filepath.Join(in.node(1).DataDir(), datadir.RefillFile), []byte("{")))
@@ -117,6 +118,16 @@ func TestRefillTakesNothingFromOtherBranch(t *testing.T) {
 		in.MustRun("produce orders new -p 0")
 		if missing := in.findMissing("orders"); len(missing) != 9 {
 			w.Fatalf("the logs lack %v, want all nine records of the other branch", missing)
+		}
+		// Neither does a plan count on them.
+		in.Stop()
+		in.restart() // which recycles the WAL
+		in.Stop()
+		in.remove(in.node(1), "topics/orders-0")
+		in.restart()
+		in.recover("")
+		if missing := in.findMissing("orders"); len(missing) != 9 {
+			w.Fatalf("after a recovery the logs lack %v, want all nine records of the other branch", missing)
 		}
 	})
 }

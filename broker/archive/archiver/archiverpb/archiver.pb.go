@@ -206,10 +206,11 @@ func (*Request_Place) isRequest_Body() {}
 type Response struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`                        // for OpenGate
-	Uploaded      *Uploaded              `protobuf:"bytes,3,opt,name=uploaded,proto3" json:"uploaded,omitempty"`                    // for Upload
-	TakenOver     *TakenOver             `protobuf:"bytes,4,opt,name=taken_over,json=takenOver,proto3" json:"taken_over,omitempty"` // for TakeOver
-	Move          string                 `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`                            // for Place: why the node may be a copy; empty if nothing suggests that
+	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`                            // for OpenGate
+	Uploaded      *Uploaded              `protobuf:"bytes,3,opt,name=uploaded,proto3" json:"uploaded,omitempty"`                        // for Upload
+	TakenOver     *TakenOver             `protobuf:"bytes,4,opt,name=taken_over,json=takenOver,proto3" json:"taken_over,omitempty"`     // for TakeOver
+	Move          string                 `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`                                // for Place: why the node may be a copy; empty if nothing suggests that
+	KnowsPlace    bool                   `protobuf:"varint,6,opt,name=knows_place,json=knowsPlace,proto3" json:"knows_place,omitempty"` // for Place: the node has a record of where it was, so that it could tell a move
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -277,6 +278,13 @@ func (x *Response) GetMove() string {
 		return x.Move
 	}
 	return ""
+}
+
+func (x *Response) GetKnowsPlace() bool {
+	if x != nil {
+		return x.KnowsPlace
+	}
+	return false
 }
 
 // CloseGate stops the node's high watermarks.
@@ -1013,8 +1021,9 @@ type TakenOver struct {
 	AgeMs         int64                  `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                  // of that manifest, by the store's clock
 	LostHistory   []*archivepb.Position  `protobuf:"bytes,6,rep,name=lost_history,json=lostHistory,proto3" json:"lost_history,omitempty"` // key, start and end of the history that the store lacks
 	Newer         []*NewerRange          `protobuf:"bytes,7,rep,name=newer,proto3" json:"newer,omitempty"`
-	LastPoint     uint64                 `protobuf:"varint,8,opt,name=last_point,json=lastPoint,proto3" json:"last_point,omitempty"` // the newest point, from which a restore brings `newer` back
-	KeepsLogs     bool                   `protobuf:"varint,9,opt,name=keeps_logs,json=keepsLogs,proto3" json:"keeps_logs,omitempty"` // the archive ends with the cluster's head, so nothing is uploaded again
+	LastPoint     uint64                 `protobuf:"varint,8,opt,name=last_point,json=lastPoint,proto3" json:"last_point,omitempty"`    // the newest point, from which a restore brings `newer` back
+	KeepsLogs     bool                   `protobuf:"varint,9,opt,name=keeps_logs,json=keepsLogs,proto3" json:"keeps_logs,omitempty"`    // the archive ends with the cluster's head, so nothing is uploaded again
+	MayBeCopy     bool                   `protobuf:"varint,10,opt,name=may_be_copy,json=mayBeCopy,proto3" json:"may_be_copy,omitempty"` // most voters have moved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1112,6 +1121,13 @@ func (x *TakenOver) GetKeepsLogs() bool {
 	return false
 }
 
+func (x *TakenOver) GetMayBeCopy() bool {
+	if x != nil {
+		return x.MayBeCopy
+	}
+	return false
+}
+
 // NewerRange has the offsets that were archived after the last manifest that the cluster knows.
 type NewerRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1196,14 +1212,16 @@ const file_archiver_proto_rawDesc = "" +
 	"\x05check\x18\x06 \x01(\v2\x1a.chronik.archiver.v1.CheckH\x00R\x05check\x129\n" +
 	"\blow_disk\x18\a \x01(\v2\x1c.chronik.archiver.v1.LowDiskH\x00R\alowDisk\x122\n" +
 	"\x05place\x18\b \x01(\v2\x1a.chronik.archiver.v1.PlaceH\x00R\x05placeB\x06\n" +
-	"\x04body\"\xe3\x01\n" +
+	"\x04body\"\x84\x02\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x123\n" +
 	"\x06report\x18\x02 \x01(\v2\x1b.chronik.archiver.v1.ReportR\x06report\x129\n" +
 	"\buploaded\x18\x03 \x01(\v2\x1d.chronik.archiver.v1.UploadedR\buploaded\x12=\n" +
 	"\n" +
 	"taken_over\x18\x04 \x01(\v2\x1e.chronik.archiver.v1.TakenOverR\ttakenOver\x12\x12\n" +
-	"\x04move\x18\x05 \x01(\tR\x04move\"<\n" +
+	"\x04move\x18\x05 \x01(\tR\x04move\x12\x1f\n" +
+	"\vknows_place\x18\x06 \x01(\bR\n" +
+	"knowsPlace\"<\n" +
 	"\tCloseGate\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x19\n" +
 	"\blimit_us\x18\x02 \x01(\x03R\alimitUs\"q\n" +
@@ -1254,7 +1272,7 @@ const file_archiver_proto_rawDesc = "" +
 	"\bTakeOver\x12\x14\n" +
 	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x1f\n" +
 	"\vaccept_loss\x18\x02 \x01(\x03R\n" +
-	"acceptLoss\"\xc5\x02\n" +
+	"acceptLoss\"\xe5\x02\n" +
 	"\tTakenOver\x12\x16\n" +
 	"\x06needed\x18\x01 \x01(\bR\x06needed\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\tR\astopped\x12\x1a\n" +
@@ -1267,7 +1285,9 @@ const file_archiver_proto_rawDesc = "" +
 	"\n" +
 	"last_point\x18\b \x01(\x04R\tlastPoint\x12\x1d\n" +
 	"\n" +
-	"keeps_logs\x18\t \x01(\bR\tkeepsLogs\"u\n" +
+	"keeps_logs\x18\t \x01(\bR\tkeepsLogs\x12\x1e\n" +
+	"\vmay_be_copy\x18\n" +
+	" \x01(\bR\tmayBeCopy\"u\n" +
 	"\n" +
 	"NewerRange\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.chronik.archive.v1.KeyR\x03key\x12\x14\n" +
