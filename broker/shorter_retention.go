@@ -36,7 +36,7 @@ func (b *Broker) HoldDeletions(cause string) error {
 
 // addToHold puts deletions on hold. An operator who ends the hold must still see its earlier reasons.
 func (b *Broker) addToHold(cause string) error {
-	reason := b.Image().DeletionHold
+	reason := b.deletions.HoldReason()
 	if reason == "" {
 		reason = datadir.DatedHoldReason(cause, b.clock.Now())
 	} else if !strings.Contains(reason, cause) {

@@ -155,20 +155,17 @@ func (g *DeletionGate) PendingHold() string {
 
 // Hold puts deletions on hold, with a reason from datadir.DatedHoldReason. It waits for the disk, but not for Raft.
 func (g *DeletionGate) Hold(reason string) error {
-	if g.meta.Image().DeletionHold == reason {
+	if g.PendingHold() != "" || g.meta.Image().DeletionHold == reason {
 		return nil
 	}
 	return g.HoldAgain(reason)
 }
 
-// HoldAgain is Hold for a node whose metadata may be outdated, so that a hold in there may have ended. After an error,
-// the hold is pending in this process only.
+// HoldAgain is Hold, but replaces a pending reason, and does not rely on a hold in metadata that may be outdated. After
+// an error, the hold is pending in this process only.
 func (g *DeletionGate) HoldAgain(reason string) error {
 	g.markerMu.Lock()
 	defer g.markerMu.Unlock()
-	if g.PendingHold() != "" {
-		return nil
-	}
 	err := datadir.WriteDeletionHold(g.FS, g.Dir.Path(), reason)
 	g.pending.Store(&reason)
 	tick.Wake(g.wake)
@@ -190,7 +187,7 @@ func (g *DeletionGate) CommitHold(ctx context.Context) error {
 	g.markerMu.Lock()
 	defer g.markerMu.Unlock()
 	if !g.pending.CompareAndSwap(reason, nil) {
-		return nil // a concurrent call has finished first
+		return nil // a concurrent call has finished first, or Run is going to commit another reason
 	}
 	g.Logger.Warn("deletions are on hold", "cause", *reason, "next", condition.ResumeDeletionStep.String())
 	if err := g.Dir.ClearMarker(datadir.DeletionHoldFile); err != nil {
