@@ -1,6 +1,7 @@
 package refill
 
 import (
+	"fmt"
 	"math"
 
 	"chronik.dev/chronik/broker/archive"
@@ -37,6 +38,32 @@ type Offer struct {
 
 // Continues reports whether the offer reaches beyond the log's own records.
 func (o *Offer) Continues() bool { return o.End > o.Keep }
+
+// CheckJoint compares the last batch that a log keeps with the source's batch at that offset. A cluster that has served
+// after a rollback has used its leader epochs again, and a loss of metadata leaves no other sign of that. The error
+// wraps ErrUnreadable, so the log waits until an operator does without the archive.
+func (o *Offer) CheckJoint(last []byte) error {
+	whole := *o
+	whole.First = o.Start
+	piece, err := whole.ReadPiece(o.Keep - 1)
+	own, isOwnPlain := parsePlain(last)
+	other, isOtherPlain := parsePlain(piece.Batches)
+	if err != nil || !isOwnPlain || !isOtherPlain || max(own.BaseOffset, other.BaseOffset) >= o.Keep {
+		return err
+	}
+	hasOtherTime := own.Count == other.Count && own.MaxTimestamp != other.MaxTimestamp
+	if own.BaseOffset != other.BaseOffset || own.ProducerID != other.ProducerID || hasOtherTime {
+		return fmt.Errorf("%w as a continuation: it has another record at offset %d, so it is of another branch",
+			ErrUnreadable, o.Keep-1)
+	}
+	return nil
+}
+
+// parsePlain returns the header of the first batch. isPlain is false if a compaction or a repair may have written it.
+func parsePlain(batches []byte) (h batch.Header, isPlain bool) {
+	h, err := batch.Parse(batches)
+	return h, err == nil && h.Count == h.LastOffsetDelta+1 && !h.IsControl() && !salvage.IsReplacement(&h)
+}
 
 // ReadPiece implements salvage.PieceReader. An error of the archive wraps ErrUnreadable.
 func (o *Offer) ReadPiece(offset int64) (salvage.Piece, error) {

@@ -94,8 +94,8 @@ func checkBeforeWriting(ctx context.Context, s store.Store, state *metadata.Arch
 	}
 	if state.Head == "" && len(newest) > 0 && archive.IsUnknownManifest("", state.Writers, newest[0].Name) {
 		return &StopError{
-			Reason: fmt.Sprintf("the archive has manifest %d, which this cluster did not write: it has never had a "+
-				"backup there", newest[0].Number),
+			Reason: fmt.Sprintf("the archive has manifest %d, which this cluster did not write: its metadata knows no "+
+				"backup", newest[0].Number),
 			Next: "if this cluster should have other data, stop it, and mount its data directories; otherwise give " +
 				"it its own chronik.archive.url, or make it continue the archive with " + takeOverCommand,
 			isDisplaced: true,

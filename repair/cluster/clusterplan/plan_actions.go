@@ -45,7 +45,8 @@ func (p *planner) describeActions() {
 		p.Actions = append(p.Actions, "once the nodes run, continue each partition with the records that are kept")
 	}
 	if p.archiveManifest > 0 {
-		p.Actions = append(p.Actions, "continue the backup in the same archive, unless another cluster writes to it")
+		p.Actions = append(p.Actions,
+			"continue the backup in the same archive, unless another cluster writes to it, or this is a copy")
 	}
 	if n := len(p.awaitsArchive); n > 0 && p.choice.WithoutArchive {
 		p.Actions = append(p.Actions, "stop waiting for the archive in "+humanize.Count(n, "partition"))

@@ -132,6 +132,42 @@ func TestRefillTakesNothingFromOtherBranch(t *testing.T) {
 	})
 }
 
+// A recovery of the quorum takes the archive for the continuation of the logs, so only their records show the fork.
+func TestRecoveryDoesNotJoinTwoBranches(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting, waitSetting)
+		in.MustRun("topic create solo -p 1 -r 1")
+		in.awaitArchive()
+		in.Stop()
+		old := in.snapshot()
+		in.restart()
+		for _, value := range []string{"a1", "a2"} {
+			in.MustRun("produce solo " + value)
+			in.awaitArchive()
+		}
+		in.revertTo(old)
+		w.SetStore(world.StoreFailing)
+		in.restart()
+		in.MustRun("produce solo b1")
+		in.crash()
+		w.SetStore(world.StoreUp)
+		for _, m := range in.Machines {
+			if exists, _ := vfs.Exists(m.Disk(), filepath.Join(m.DataDir(), "topics/solo-0")); !exists {
+				m.Wipe()
+			}
+		}
+		in.restart()
+		_, apply := in.plan(in.recoverLine())
+		in.typeIn(apply + " --timeout 1m")
+		w.Must(checkContains(in.joinLogs(), "it is of another branch"))
+		w.Must(checkContains(in.Run("cluster status").Output(), "solo-0", "--without-archive"))
+		in.recover(" --without-archive")
+		in.MustRun("produce solo new")
+		in.expectValues("solo", "b1 new")
+	})
+}
+
 func TestCopiesAwaitStore(t *testing.T) {
 	runWithArchive(t, func(in *incident) {
 		in.rollBackAll()
