@@ -23,8 +23,9 @@ func (in *incident) createPair() {
 // forkPair leaves node 2 stopped, with uncommitted records of the last leader epoch. The other nodes have committed
 // older records at those offsets.
 func (in *incident) forkPair() {
-	// A restarted replica waits for the other one, until an operator lets it lead.
+	// Without the mark of its clean stop, a replica waits for the other one, until an operator lets it lead.
 	leadAlone := func(m *world.Machine) {
+		in.remove(m, datadir.CleanStopFile)
 		m.Start()
 		time.Sleep(20 * time.Second)
 		in.MustRun("partition elect pair-0 --unclean --yes")
