@@ -139,7 +139,7 @@ func Command(a *output.App, cluster ClusterDoctor) *cobra.Command {
 				return o.run(cmd.Context(), a, target, bar)
 			})
 			if errors.Is(err, vfs.ErrLocked) {
-				return o.explainLock(cmd.Context(), a, paths[0])
+				return o.explainLock(cmd.Context(), a, paths[0], err)
 			}
 			return err
 		},

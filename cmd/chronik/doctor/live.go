@@ -77,17 +77,18 @@ func (o *doctorOptions) addClusterProblems(
 // lockHolderTimeout limits the question to a node that the operator has not asked to examine.
 const lockHolderTimeout = 3 * time.Second
 
-// explainLock returns the error for a directory that is in use. A stop would not help a node that waits, so the error
-// has the node's first problem instead of that advice.
-func (o *doctorOptions) explainLock(ctx context.Context, a *output.App, path string) error {
+// explainLock completes the error for a directory that is in use. A stop would not help a node that waits, so a problem
+// of the node takes the place of that advice.
+func (o *doctorOptions) explainLock(ctx context.Context, a *output.App, path string, locked error) error {
 	ctx, cancel := context.WithTimeout(ctx, lockHolderTimeout)
 	defer cancel()
 	o.Live = true
 	return o.WithTarget(a, path, func(target *walinspect.Target, _ *output.Progress) error {
-		err := fmt.Errorf("data directory %s: %w", path, vfs.ErrLocked)
-		if found := o.addClusterProblems(ctx, a.Host, target, &doctor.Diagnosis{}).ClusterProblems; len(found) > 0 {
-			err = fmt.Errorf("%w; its node reports: %s", err, found[0].Text)
+		found := o.addClusterProblems(ctx, a.Host, target, &doctor.Diagnosis{}).ClusterProblems
+		if len(found) == 0 {
+			return locked
 		}
+		err := fmt.Errorf("data directory %s: %w; its node reports: %s", path, vfs.ErrLocked, found[0].Text)
 		next := target.DoctorCommand().Because("to examine it while it runs")
 		return errors.Join(err, errors.New(next.Next())) // the step gets a line of its own
 	})
