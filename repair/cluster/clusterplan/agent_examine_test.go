@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chronik.dev/chronik/broker/api/stats"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/test/support/casetable"
 )
@@ -69,6 +70,45 @@ not-serving => examined after 0s
 		c.Must(err)
 		c.ReportIf(e.IsBusy, "busy")
 		c.ReportIf(!e.IsBusy, "examined after %v", time.Since(began))
+	})
+}
+
+var countLegend = casetable.Legend{
+	Words: `
+taken  Another process holds the lock of the directory.
+`,
+	Results: `
+counts under the lock  The directory is locked while the node surveys its cluster.
+does not count         The node does not survey its cluster.
+released               The directory is not locked afterwards.
+`,
+}
+
+func TestCountUnsharedLocksDirectory(t *testing.T) {
+	casetable.Run(t, countLegend, `
+=> counts under the lock, released
+taken => does not count
+`, func(c *casetable.Case) {
+		a := newTestAgent(c, nil)
+		isLocked := func() bool {
+			locked, err := datadir.IsLocked(a.dir.fs, a.dir.path)
+			c.Must(err)
+			return locked
+		}
+		if c.Has("taken") {
+			lock, err := datadir.Lock(a.dir.fs, a.dir.path)
+			c.Must(err)
+			defer lock.Close()
+		}
+		var counts, countsLocked bool
+		a.opts.Process = describedProcess{describe: func() stats.Process {
+			counts, countsLocked = true, isLocked()
+			return stats.Process{}
+		}}
+		a.CountUnshared(c.Context())
+		c.ReportIf(countsLocked, "counts under the lock")
+		c.ReportIf(!counts, "does not count")
+		c.ReportIf(!isLocked(), "released")
 	})
 }
 

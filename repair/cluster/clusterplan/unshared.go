@@ -74,6 +74,12 @@ const countTimeout = time.Minute
 // CountUnshared compares the directory of a node that a recovery has left out with the serving nodes, and stores the
 // result for the tools. It returns nil if the records have never been counted. The broker must be closed.
 func (a *Agent) CountUnshared(ctx context.Context) *datadir.Unshared {
+	// The lock keeps a repair from setting the files aside while they are counted.
+	lock, err := datadir.Lock(a.dir.fs, a.dir.path)
+	if err != nil {
+		return datadir.ReadUnshared(a.dir.fs, a.dir.path)
+	}
+	defer lock.Close()
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	s := a.survey(ctx, opStatus, statusTimeout)
