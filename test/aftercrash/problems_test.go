@@ -575,17 +575,6 @@ func (s *site) misadvertiseSecondListener() {
 		"--set", "advertised.listeners="+first+",OTHER://"+s.first.Address(1))
 }
 
-// applyPlan runs a command that prints a plan, and then the command that applies the plan.
-func (s *site) applyPlan(line string) {
-	r := s.Run(line)
-	_, apply, found := strings.Cut(r.Output(), "To do it: ")
-	if !found {
-		s.w.Fatalf("%s has no plan:\n%s", line, r.Output())
-	}
-	apply, _, _ = strings.Cut(apply, "\n")
-	s.w.Must(s.exec(apply).Err())
-}
-
 // rollLeaderBack restores the disk of the leader after a crash of all nodes. An operator lets it serve before the
 // follower returns, which alone has the records from just before the crash. The problem must then survive a restart.
 func (s *site) rollLeaderBack() {

@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"chronik.dev/chronik/broker/cluster/peer"
+	"chronik.dev/chronik/broker/archive/store"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
@@ -16,10 +15,10 @@ import (
 func TestNodeServesBeforeKeyOfArchiveArrives(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
-		key, err := age.GenerateX25519Identity()
+		key, err := store.NewKey()
 		w.Must(err)
 		file := filepath.Join(w.TempDir(), "key")
-		w.Must(os.WriteFile(file, []byte(key.String()), 0o600))
+		w.Must(os.WriteFile(file, []byte(key), 0o600))
 		in := newIncident(w, 1, archiveSetting, "chronik.archive.key.file="+file)
 		in.MustRun("topic alter orders --set remote.storage.enable=true --set local.retention.ms=1000 --set segment.ms=1000")
 		in.awaitArchive()
