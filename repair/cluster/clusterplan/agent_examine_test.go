@@ -86,7 +86,8 @@ released               The directory is not locked afterwards.
 
 func TestCountUnsharedLocksDirectory(t *testing.T) {
 	casetable.Run(t, countLegend, `
-=> counts under the lock, released
+# A node counts its records only while no repair can change its directory.
+=> counts under the lock; released
 taken => does not count
 `, func(c *casetable.Case) {
 		a := newTestAgent(c, nil)

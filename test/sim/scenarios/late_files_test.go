@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/archive/store"
+	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/test/sim/world"
 )
