@@ -41,6 +41,8 @@ type Keeper struct {
 	changing map[string]int
 	// unused has the descriptors that unlock closes. A close may free the blocks of a file, which takes long.
 	unused []*os.File
+	// recreatesUntil is the argument of RecreateUntil.
+	recreatesUntil <-chan struct{}
 }
 
 // Rank says what a Keeper does for a file.
@@ -104,6 +106,31 @@ func Keep(lock io.Closer, rank func(relative string) Rank) *Keeper {
 func Dismiss(name string) {
 	keeper, relative := findKeeper(name)
 	keeper.forget(relative)
+}
+
+// RecreateUntil limits os.O_CREATE. Once the channel is closed, an open that would keep the content of a file no longer
+// creates a new one in the place of a lost one.
+func (k *Keeper) RecreateUntil(end <-chan struct{}) {
+	k.mu.Lock()
+	defer k.unlock()
+	k.recreatesUntil = end
+}
+
+// limitCreation applies RecreateUntil to the flags of an open.
+func (k *Keeper) limitCreation(relative string, flags int) int {
+	if k == nil || flags&(os.O_CREATE|os.O_EXCL|os.O_TRUNC) != os.O_CREATE {
+		return flags
+	}
+	k.mu.Lock()
+	defer k.unlock()
+	select {
+	case <-k.recreatesUntil:
+		if k.findLocked(relative, false).file != nil {
+			return flags &^ os.O_CREATE
+		}
+	default:
+	}
+	return flags
 }
 
 // IsPathChanged reports whether the path with which the directory was locked now names another one, or nothing.
@@ -276,6 +303,7 @@ func isMissing(err error) bool {
 // open is openHost for a file that may be kept. With isReadable, the Keeper borrows the descriptor, and the caller must
 // ask keptFile.takeOver before it closes it.
 func (k *Keeper) open(name, relative string, flags int, isReadable bool) (*os.File, *keptFile, error) {
+	flags = k.limitCreation(relative, flags)
 	opened, err := openHost(name, flags)
 	if k == nil || k.rank(relative) == Dispensable || (err != nil && !isMissing(err)) {
 		return opened, nil, err

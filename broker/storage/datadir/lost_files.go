@@ -205,11 +205,15 @@ func (d *Dir) WriteBackLostFiles(report func(lost []vfs.LostFile, remedy string)
 			break
 		}
 	}
+	if d.IsTornDown() {
+		d.removeLeftovers()
+		return nil
+	}
 	return d.reportWriteBack(all, setAside)
 }
 
 func (d *Dir) reportWriteBack(lost []vfs.LostFile, setAside []string) error {
-	if len(lost) == 0 || d.IsTornDown() {
+	if len(lost) == 0 {
 		return nil
 	}
 	written := 0

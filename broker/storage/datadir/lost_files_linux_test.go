@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/vfs/vfstest"
 )
@@ -229,6 +231,40 @@ func TestStopSignalEndsWriteBack(t *testing.T) {
 			}
 			if _, err := os.Stat(d.Path()); c.want == nil && (err == nil || !d.IsTornDown()) {
 				t.Errorf("the node has not obeyed the removal of its directory: %v", err)
+			}
+		})
+	}
+}
+
+// A removal deletes the entries that it has listed, while the shutdown creates others.
+func TestTeardownLeavesNoFiles(t *testing.T) {
+	for name, c := range map[string]struct{ removed, want string }{
+		"everything":    {removed: "*"},
+		"only the logs": {removed: TopicsDir, want: "high-watermarks identity.0 identity.1 wal"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d, _ := openWithSegment(t, nil)
+			must(t, vfs.MkdirAll(vfs.OS, d.Path(WALDir)))
+			checkpoint, err := statefile.Create(vfs.OS, d.Path(WALDir, CheckpointBase), [4]byte{}, 1, [16]byte{}, nil)
+			must(t, err)
+			signal := make(chan struct{})
+			d.watchStopSignal(signal)
+			close(signal)
+			d.stop.files()
+
+			removed, err := filepath.Glob(d.Path(c.removed))
+			must(t, err)
+			for _, name := range removed {
+				must(t, os.RemoveAll(name))
+			}
+			must(t, os.MkdirAll(d.Path(WALDir), 0o755))
+			must(t, errors.Join(checkpoint.Store([]byte("last")), vfs.WriteFile(vfs.OS, d.Path(WatermarksFile), nil)))
+			must(t, d.WriteBackLostFiles(func([]vfs.LostFile, string) {}))
+
+			left, err := fs.Glob(os.DirFS(d.Path()), "*")
+			must(t, err)
+			if got := strings.Join(left, " "); got != c.want {
+				t.Errorf("the directory has %q, want %q", got, c.want)
 			}
 		})
 	}

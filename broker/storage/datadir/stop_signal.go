@@ -1,9 +1,11 @@
 package datadir
 
 import (
+	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +22,9 @@ import (
 
 // signalLatency is how long a process on a busy or throttled machine may need to see a signal.
 const signalLatency = 200 * time.Millisecond
+
+// writtenAtShutdown lists the files that a shutdown creates, and the directories in which it renames files.
+var writtenAtShutdown = []string{WatermarksFile, CleanStopFile, WALDir, RaftDir}
 
 // stopWatch follows Options.StopSignal.
 type stopWatch struct {
@@ -42,6 +47,7 @@ func (d *Dir) watchStopSignal(signal <-chan struct{}) {
 	if d.keeper == nil || signal == nil {
 		return
 	}
+	d.keeper.RecreateUntil(signal) // the shutdown stores a checkpoint and the manifests
 	quit := make(chan struct{})
 	var watching sync.WaitGroup
 	d.stop = stopWatch{signal: signal, files: sync.OnceValue(d.describeFilesAtSignal), close: sync.OnceFunc(func() {
@@ -82,6 +88,22 @@ func (d *Dir) HasStopSignal() bool {
 
 // IsTornDown reports whether the write-back has found that the directory was removed together with the stop signal.
 func (d *Dir) IsTornDown() bool { return d.HasStopSignal() && d.stop.files().isTeardown }
+
+// removeLeftovers removes what the writes of the shutdown have kept a teardown from removing, so that a new node can
+// start in the directory. These files are evidence of a loss while the directory has an identity, and then stay.
+func (d *Dir) removeLeftovers() {
+	entries, err := d.fsys.ReadDir(d.path)
+	if err != nil || d.keeper.IsPathChanged() || slices.ContainsFunc(entries, func(e fs.FileInfo) bool {
+		return strings.HasPrefix(e.Name(), IdentityBase+".")
+	}) {
+		return
+	}
+	for _, e := range entries {
+		if e.Mode()&fs.ModeSymlink == 0 && slices.Contains(writtenAtShutdown, e.Name()) {
+			_ = d.fsys.Remove(d.Path(e.Name())) // a directory that has any file stays
+		}
+	}
+}
 
 // selectOwed returns those of the lost files that the node must write back, and stops keeping the others.
 func (d *Dir) selectOwed(lost []vfs.LostFile) []vfs.LostFile {
