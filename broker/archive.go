@@ -47,7 +47,7 @@ func (b *Broker) newArchiver(s store.Store, timing archiver.Timing) *archiver.Ar
 		IsDiskLow: b.space.IsLow, MayDelete: b.deletions.MayDelete, Commit: b.commitForArchive,
 		Checks: restore.Checks, MirrorConditions: b.mirror.Conditions, Removals: b.replication.Marks,
 		HadHistory: b.replication.Marks.HadHistory, PlanReads: &b.planReads, DescribeMove: b.describeMove,
-		OnLacking: b.recordLacking, Voters: b.listVoters, IsRecovering: b.isRecoveringArchive,
+		OnLacking: b.recordLacking, Voters: b.listVoters, IsRecovering: b.countsOnLaterManifests,
 		Controller: func() int32 {
 			if !b.life.IsRegistered() {
 				return -1 // the partitions of this node have no leader epochs yet
@@ -114,7 +114,13 @@ func (b *Broker) ArchiveStatus() (s archiver.Status, ok bool) {
 	return b.archiver.Status(), true
 }
 
-// isRecoveringArchive reports whether an unfinished recovery has counted on the archive's newest manifest.
+// countsOnLaterManifests implements archiver.Options.IsRecovering.
+func (b *Broker) countsOnLaterManifests() bool {
+	work := b.ReadFollowUp()
+	return work != nil && work.ArchiveManifest > 0 && !work.DropsBranch
+}
+
+// isRecoveringArchive reports whether an unfinished recovery is going to take the archive over.
 func (b *Broker) isRecoveringArchive() bool {
 	work := b.ReadFollowUp()
 	return work != nil && work.ArchiveManifest > 0

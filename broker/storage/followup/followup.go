@@ -38,6 +38,8 @@ type Work struct {
 	// ArchiveManifest is the number of the manifest after which the cluster takes its archive over, or 0.
 	ArchiveManifest uint64 `json:"archiveManifest,omitempty"`
 	WithoutArchive  bool   `json:"withoutArchive,omitempty"`
+	// DropsBranch means that the operator has chosen one of two branches. The archive may have followed the other.
+	DropsBranch bool `json:"dropsBranch,omitempty"`
 	// Repairs has the IDs of this node's repair plans. The undo of one withdraws the work.
 	Repairs []string `json:"repairs,omitempty"`
 	// Epoch is the recovery epoch in which the cluster continues, or 0 if it has none or that is unknown.
@@ -84,6 +86,7 @@ func (w *Work) Succeed(earlier *Work) {
 		w.Partitions = earlier.Partitions
 		w.WithoutArchive = earlier.WithoutArchive
 		w.ArchiveManifest = earlier.ArchiveManifest
+		w.DropsBranch = earlier.DropsBranch
 		w.Lost = slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.Lost, earlier.Lost))))
 		w.Lost = slices.DeleteFunc(w.Lost, func(id int32) bool { return slices.Contains(w.Nodes, id) })
 		w.Nodes = slices.Concat(w.Nodes, w.listAwaited(earlier))
@@ -111,6 +114,7 @@ func (w *Work) inherit(earlier *Work) {
 	// The loss of metadata that has stopped the backup is no longer visible.
 	if w.ArchiveManifest == 0 && !w.WithoutArchive {
 		w.ArchiveManifest = earlier.ArchiveManifest
+		w.DropsBranch = earlier.DropsBranch
 	}
 	// Neither are the records of a node that has not started yet.
 	awaited := w.listAwaited(earlier)

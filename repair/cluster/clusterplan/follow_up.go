@@ -19,6 +19,7 @@ func (p *planner) followUp(ctx context.Context, attempt string) *followup.Work {
 	w := &followup.Work{
 		Plan: p.ID, Attempt: attempt, Created: time.Now().UTC(), Lost: p.choice.Lost,
 		ArchiveManifest: p.archiveManifest, WithoutArchive: p.choice.WithoutArchive, Claims: p.listClaims(attempt),
+		DropsBranch: p.hasDroppedBranch(),
 	}
 	if p.recovery != nil {
 		w.Epoch = p.recovery.Epoch

@@ -385,3 +385,36 @@ func TestKeptBranchTakesNothingFromDroppedOne(t *testing.T) {
 		in.AwaitHealthy()
 	})
 }
+
+// The kept nodes are a majority, so no recovery of the quorum marks the archive, which has followed the third node.
+func TestKeptMajorityTakesNothingFromDroppedBranch(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting, waitSetting)
+		in.MustRun("topic create solo -p 3 -r 1")
+		in.awaitArchive()
+		old := in.snapshot()
+		in.MustRun("topic create before")
+		for i := range 3 {
+			in.MustRun(fmt.Sprint("produce solo dropped -p ", i))
+			in.awaitArchive()
+		}
+		w.Kill(in.Machines...)
+		w.SetStore(world.StoreFailing)
+		for i, m := range in.Machines[:2] {
+			m.SetDisk(old[i])
+			m.Start()
+		}
+		time.Sleep(40 * time.Second)
+		for i := range 25 {
+			in.MustRun(fmt.Sprint("config set topic orders max.message.bytes=", 2_000_000+i))
+		}
+		in.produce("orders", 6)
+		w.SetStore(world.StoreUp)
+		in.restart()
+		in.recover(" --keep 1")
+		in.checkRecords()
+		in.expectValues("solo", "")
+		in.awaitArchive()
+	})
+}
