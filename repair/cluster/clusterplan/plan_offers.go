@@ -175,14 +175,17 @@ func (p *planner) chooseArchiveReader() *plannedNode {
 
 // locateArchive returns nil if the operator does without the archive.
 func (p *planner) locateArchive(image *metadata.Image) *archiveLocation {
-	if p.choice.WithoutArchive || (image.Archive.IsAbandoned && !p.hasDroppedBranch()) {
+	if p.choice.WithoutArchive {
 		p.tally.addUnread("the archive, because of --without-archive")
 		return nil
 	}
-	return &archiveLocation{
-		ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head, EndsAtHead: p.hasDroppedBranch(),
-		Writers: image.Archive.Writers,
+	at := &archiveLocation{ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head}
+	at.EndsAtHead = image.Archive.IsAbandoned || p.hasDroppedBranch()
+	// The nodes read no manifest after the head of an abandoned archive, whoever has written it.
+	if !image.Archive.IsAbandoned {
+		at.Writers = image.Archive.Writers
 	}
+	return at
 }
 
 // askAboutArchive sends a request that reads the archive. If that fails, it records why, and returns nil.

@@ -418,3 +418,22 @@ func TestKeptMajorityTakesNothingFromDroppedBranch(t *testing.T) {
 		in.awaitArchive()
 	})
 }
+
+// The nodes refill from the manifests up to their head, so a later plan must count those records.
+func TestPlanReadsAbandonedArchiveUpToHead(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 1, archiveSetting, waitSetting)
+		in.rollBackAll()
+		in.restart()
+		in.recover(" --without-archive")
+		in.crash()
+		in.remove(in.node(1), "topics/orders-0", "wal")
+		in.restart()
+		plan := in.recover("")
+		w.Must(checkContains(plan, "FROM THE ARCHIVE"))
+		if missing := in.findMissing("orders"); len(missing) != 9 || strings.Contains(plan, "--without-archive") {
+			w.Fatalf("the logs lack %v, want the nine abandoned records; the plan was\n%s", missing, plan)
+		}
+	})
+}
