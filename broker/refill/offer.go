@@ -39,22 +39,40 @@ type Offer struct {
 // Continues reports whether the offer reaches beyond the log's own records.
 func (o *Offer) Continues() bool { return o.End > o.Keep }
 
-// CheckJoint compares the last batch that a log keeps with the source's batch at that offset. A cluster that has served
-// after a rollback has used its leader epochs again, and a loss of metadata leaves no other sign of that. The error
-// wraps ErrUnreadable, so the log waits until an operator does without the archive.
-func (o *Offer) CheckJoint(last []byte) error {
+// maxJointBatches limits how many batches CheckJoint examines, because each may cost a request to the store.
+const maxJointBatches = 16
+
+// CheckJoint compares the last plain batch that a log keeps with the source's batch at that offset. A cluster that has
+// served after a rollback has used its leader epochs again, and a loss of metadata leaves no other sign of that. The
+// error wraps ErrUnreadable, so the log waits until an operator does without the archive.
+//
+// readOwn returns the log's batch at an offset. A batch that it cannot read contradicts nothing.
+func (o *Offer) CheckJoint(readOwn func(offset int64) []byte) error {
 	whole := *o
 	whole.First = o.Start
-	piece, err := whole.ReadPiece(o.Keep - 1)
-	own, isOwnPlain := parsePlain(last)
-	other, isOtherPlain := parsePlain(piece.Batches)
-	if err != nil || !isOwnPlain || !isOtherPlain || max(own.BaseOffset, other.BaseOffset) >= o.Keep {
-		return err
+	offset := o.Keep - 1
+	for i := 0; i < maxJointBatches && offset >= o.Start; i++ {
+		own, isOwnPlain := parsePlain(readOwn(offset))
+		if isOwnPlain && own.BaseOffset <= offset {
+			piece, err := whole.ReadPiece(offset)
+			if err != nil {
+				return err
+			}
+			if other, isPlain := parsePlain(piece.Batches); isPlain && other.BaseOffset <= offset {
+				return compareBatches(&own, &other, offset)
+			}
+		}
+		offset = min(offset, own.BaseOffset) - 1
 	}
+	return nil
+}
+
+// compareBatches returns the error of CheckJoint for two plain batches that have an offset in common.
+func compareBatches(own, other *batch.Header, offset int64) error {
 	hasOtherTime := own.Count == other.Count && own.MaxTimestamp != other.MaxTimestamp
 	if own.BaseOffset != other.BaseOffset || own.ProducerID != other.ProducerID || hasOtherTime {
 		return fmt.Errorf("%w as a continuation: it has another record at offset %d, so it is of another branch",
-			ErrUnreadable, o.Keep-1)
+			ErrUnreadable, offset)
 	}
 	return nil
 }

@@ -36,10 +36,11 @@ func (f *Refiller) refillLog(task resyncTask, l *partition.Log, logEpoch int32) 
 	own := f.describeOpenLog(task, l)
 	own.MayContinue = true
 	offer, err := f.findOffer(task, own)
-	if err == nil && offer.Origin == refill.FromArchive && offer.Continues() && offer.Keep > offer.Start {
-		// A batch that cannot be read contradicts nothing.
-		last, _ := l.Read(partition.ReadRequest{Offset: offer.Keep - 1, UpTo: own.End, MaxBytes: 1, AtLeastOne: true})
-		err = offer.CheckJoint(last)
+	if err == nil && offer.Origin == refill.FromArchive && offer.Continues() {
+		err = offer.CheckJoint(func(offset int64) []byte {
+			raw, _ := l.Read(partition.ReadRequest{Offset: offset, UpTo: own.End, MaxBytes: 1, AtLeastOne: true})
+			return raw
+		})
 	}
 	if err != nil {
 		return 0, err

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/vfs"
@@ -134,6 +136,21 @@ func TestRefillTakesNothingFromOtherBranch(t *testing.T) {
 
 // A recovery of the quorum takes the archive for the continuation of the logs, so only their records show the fork.
 func TestRecoveryDoesNotJoinTwoBranches(t *testing.T) {
+	checkBranchesStayApart(t, func(in *incident, value string) { in.MustRun("produce solo " + value) })
+}
+
+// The last batch of each log is a marker.
+func TestRecoveryDoesNotJoinTwoBranchesOfTransactions(t *testing.T) {
+	checkBranchesStayApart(t, func(in *incident, value string) {
+		client := in.Client(kgo.TransactionalID("writer"))
+		defer client.Close()
+		in.w.Must(client.BeginTransaction())
+		in.w.Must(client.ProduceSync(in.w.Context(), &kgo.Record{Topic: "solo", Value: []byte(value)}).FirstErr())
+		in.w.Must(client.EndTransaction(in.w.Context(), kgo.TryCommit))
+	})
+}
+
+func checkBranchesStayApart(t *testing.T, write func(in *incident, value string)) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
 		in := newIncident(w, 3, archiveSetting, waitSetting)
@@ -143,13 +160,13 @@ func TestRecoveryDoesNotJoinTwoBranches(t *testing.T) {
 		old := in.snapshot()
 		in.restart()
 		for _, value := range []string{"a1", "a2"} {
-			in.MustRun("produce solo " + value)
+			write(in, value)
 			in.awaitArchive()
 		}
 		in.revertTo(old)
 		w.SetStore(world.StoreFailing)
 		in.restart()
-		in.MustRun("produce solo b1")
+		write(in, "b1")
 		in.crash()
 		w.SetStore(world.StoreUp)
 		for _, m := range in.Machines {
