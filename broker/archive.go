@@ -47,7 +47,7 @@ func (b *Broker) newArchiver(s store.Store, timing archiver.Timing) *archiver.Ar
 		IsDiskLow: b.space.IsLow, MayDelete: b.deletions.MayDelete, Commit: b.commitForArchive,
 		Checks: restore.Checks, MirrorConditions: b.mirror.Conditions, Removals: b.replication.Marks,
 		HadHistory: b.replication.Marks.HadHistory, PlanReads: &b.planReads, DescribeMove: b.describeMove,
-		OnLacking: b.recordLacking, Voters: b.listVoters, IsRecovering: b.countsOnLaterManifests,
+		OnLacking: b.recordLacking, Voters: b.listVoters, MayHaveForked: b.mayHaveForked,
 		Controller: func() int32 {
 			if !b.life.IsRegistered() {
 				return -1 // the partitions of this node have no leader epochs yet
@@ -114,10 +114,12 @@ func (b *Broker) ArchiveStatus() (s archiver.Status, ok bool) {
 	return b.archiver.Status(), true
 }
 
-// countsOnLaterManifests implements archiver.Options.IsRecovering.
-func (b *Broker) countsOnLaterManifests() bool {
-	work := b.ReadFollowUp()
-	return work != nil && work.ArchiveManifest > 0 && !work.DropsBranch
+// mayHaveForked implements archiver.Options.MayHaveForked. An unfinished recovery has already decided that.
+func (b *Broker) mayHaveForked(state *metadata.Archive) bool {
+	if work := b.ReadFollowUp(); work != nil && work.ArchiveManifest > 0 {
+		return work.DropsBranch
+	}
+	return state.MayHaveForked()
 }
 
 // isRecoveringArchive reports whether an unfinished recovery is going to take the archive over.

@@ -53,9 +53,14 @@ func OpenForRepair(ctx context.Context, s store.Store, clusterID, head string) (
 // OpenOwnBranch is OpenForRepair for the records of a cluster with the given metadata. If the cluster may have forked,
 // the result has nothing of the other branch.
 func OpenOwnBranch(ctx context.Context, s store.Store, image *metadata.Image) (*Archive, error) {
+	return OpenBranch(ctx, s, image, image.Archive.MayHaveForked())
+}
+
+// OpenBranch is OpenOwnBranch for a caller that knows better than the metadata whether the cluster may have forked.
+func OpenBranch(ctx context.Context, s store.Store, image *metadata.Image, mayHaveForked bool) (*Archive, error) {
 	state := image.Archive
 	a, err := OpenForRepair(ctx, s, image.ClusterID, state.Head)
-	if a != nil && state.MayHaveForked() && IsUnknownManifest(state.Head, state.Writers, a.Head().GetName()) {
+	if a != nil && mayHaveForked && IsUnknownManifest(state.Head, state.Writers, a.Head().GetName()) {
 		if err := a.EndAt(ctx, state.Head); err != nil {
 			return nil, err
 		}

@@ -69,8 +69,11 @@ func (o *Offer) CheckJoint(readOwn func(offset int64) []byte) error {
 
 // compareBatches returns the error of CheckJoint for two plain batches that have an offset in common.
 func compareBatches(own, other *batch.Header, offset int64) error {
-	hasOtherTime := own.Count == other.Count && own.MaxTimestamp != other.MaxTimestamp
-	if own.BaseOffset != other.BaseOffset || own.ProducerID != other.ProducerID || hasOtherTime {
+	// A batch that was cut keeps its first timestamp. A compaction may replace that one with a delete horizon.
+	hasHorizon := (own.Attributes|other.Attributes)&batch.FlagDeleteHorizon != 0
+	hasOtherStart := !hasHorizon && own.BaseTimestamp != other.BaseTimestamp
+	hasOtherEnd := own.Count == other.Count && own.MaxTimestamp != other.MaxTimestamp
+	if own.BaseOffset != other.BaseOffset || own.ProducerID != other.ProducerID || hasOtherStart || hasOtherEnd {
 		return fmt.Errorf("%w as a continuation: it has another record at offset %d, so it is of another branch",
 			ErrUnreadable, offset)
 	}

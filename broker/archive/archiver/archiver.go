@@ -63,8 +63,8 @@ type Options struct {
 	DescribeMove func(head string) (move string, isKnown bool)
 	// Voters returns the node IDs of the controller quorum.
 	Voters func() []int32
-	// IsRecovering reports whether manifests that the metadata does not know may continue the logs.
-	IsRecovering func() bool
+	// MayHaveForked reports whether manifests that the metadata does not know may be those of another branch.
+	MayHaveForked func(*metadata.Archive) bool
 }
 
 // Timing holds the intervals of an Archiver. The zero value means DefaultTiming.

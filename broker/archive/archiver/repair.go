@@ -66,10 +66,7 @@ func (a *Archiver) openNewest(ctx context.Context) (*archive.Archive, error) {
 	if known != nil {
 		return &archive.Archive{Catalog: known, Store: a.Store}, nil
 	}
-	if a.IsRecovering() {
-		return archive.OpenForRepair(ctx, a.Store, image.ClusterID, image.Archive.Head)
-	}
-	return archive.OpenOwnBranch(ctx, a.Store, image)
+	return archive.OpenBranch(ctx, a.Store, image, a.MayHaveForked(image.Archive))
 }
 
 // Removals knows the partitions from which an operator has removed records. Such a partition is uploaded again, so that
