@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/metadata"
@@ -72,10 +73,11 @@ func (b *Broker) RefreshConditions(ctx context.Context) { b.monitor.Refresh(ctx)
 // holdAfterPossibleLoss puts deletions on hold, because a leader lacks records that may have been acknowledged. Its
 // disk may have gone back in time. The hold keeps the loss in the status of every node until an operator ends it.
 func (b *Broker) holdAfterPossibleLoss(message string) {
-	if b.hasHeldForLoss.Swap(true) && b.deletions.HoldReason() != "" {
+	reason := fmt.Sprintf("%s; the incident log of node %d lists all such partitions", message, b.env.NodeID)
+	if earlier := b.heldForLoss.Load(); earlier != nil && strings.Contains(b.deletions.HoldReason(), *earlier) {
 		return // the reason already points to the incident log
 	}
-	reason := fmt.Sprintf("%s; the incident log of node %d lists all such partitions", message, b.env.NodeID)
+	b.heldForLoss.Store(&reason)
 	if err := b.addToHold(reason); err != nil {
 		b.env.Logger.Error("only the incident log reports a possible loss of records", "error", err)
 	}
