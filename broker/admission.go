@@ -72,7 +72,9 @@ func (b *Broker) awaitAdmission(ctx context.Context) error {
 			return err
 		}
 		e := startup.Evidence{Directory: b.home.Move, Archive: found.state, Waited: time.Since(began)}
-		e.IsClusterServing = found.state != startup.Agrees && b.isAnyNodeServing(ctx)
+		if found.state != startup.Agrees {
+			b.addOtherNodes(ctx, &e)
+		}
 		v := startup.Decide(e)
 		if err := b.markArchiveBy(ctx, v, found); err != nil {
 			return err
@@ -153,8 +155,11 @@ func (b *Broker) reportLaterArchive() {
 }
 
 func (b *Broker) reportUnprovenCopy(cause string) {
-	cause = fmt.Sprintf("the data directory %s, and only the archive can show whether it is up to date: %s",
-		b.home.DescribeMove(), cause)
+	move := "of another node was copied, restored or moved"
+	if b.home.Move.MayBeOutdated() {
+		move = b.home.DescribeMove()
+	}
+	cause = fmt.Sprintf("the data directory %s, and only the archive can show whether it is up to date: %s", move, cause)
 	next := condition.UnreadArchiveStep.String()
 	b.archiveQuery.isAwaited.Store(true)
 	b.incidents.WarnOnce("the node waits for its archive, and serves no clients", cause, next)
@@ -181,17 +186,19 @@ func (b *Broker) awaitCurrentMetadata(ctx context.Context) error {
 	return nil
 }
 
-// isAnyNodeServing reports whether another node of the cluster has finished its startup.
-func (b *Broker) isAnyNodeServing(ctx context.Context) bool {
+// addOtherNodes adds what the other nodes of the cluster say about their startup to the evidence.
+func (b *Broker) addOtherNodes(ctx context.Context, e *startup.Evidence) {
 	if !b.env.IsClustered() {
-		return false
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, rollbackPause/2)
 	defer cancel()
 	addresses := slices.Collect(maps.Values(b.env.OtherNodes(b.Image())))
-	responses := b.env.QueryIdentities(ctx, addresses, b.env.PeerServer.TLS)
-	return slices.ContainsFunc(responses, func(other node.IdentityResponse) bool {
-		isMember := other.Err == nil && other.ClusterID == b.ClusterID()
-		return isMember && other.Cluster != nil && other.Cluster.IsReady
-	})
+	for _, other := range b.env.QueryIdentities(ctx, addresses, b.env.PeerServer.TLS) {
+		if other.Err != nil || other.ClusterID != b.ClusterID() || other.Cluster == nil {
+			continue
+		}
+		e.IsClusterServing = e.IsClusterServing || other.Cluster.IsReady
+		e.JoinsCopy = e.JoinsCopy || (other.Cluster.MayBeOutdated && !b.home.IsRecorded())
+	}
 }

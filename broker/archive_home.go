@@ -6,12 +6,14 @@ import (
 
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/startup"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/tick"
 )
 
 // A node whose directory may be a copy says so to the writer of the archive, until its cluster commits a new head. That
 // takes a majority of voters that have not moved, or a take-over by an operator. A node without a record of its place
-// also waits for that head, because it may have joined a copy.
+// may have joined a copy, so it does not vouch for its cluster before that head. It records its place as provisional at
+// once, because a copy of its own directory must be noticed from then on.
 
 // archiveHome is what the startup has learned from datadir.ArchiveHomeFile.
 type archiveHome struct {
@@ -20,7 +22,9 @@ type archiveHome struct {
 	head atomic.Pointer[string]
 }
 
-func (h *archiveHome) needsConfirmation() bool { return h.Move.MayBeCopy() || !h.IsRecorded() }
+func (h *archiveHome) needsConfirmation() bool {
+	return h.Move.MayBeCopy() || !h.IsRecorded() || h.Recorded.IsProvisional
+}
 
 // isUnconfirmed reports whether the place still waits for its confirmation, in a cluster that has committed a head.
 func (h *archiveHome) isUnconfirmed(head string) bool {
@@ -32,8 +36,13 @@ func (h *archiveHome) isUnconfirmed(head string) bool {
 // current, because an older head that the node catches up with would look like a new one.
 func (b *Broker) confirmPlace() {
 	head := b.Image().Archive.Head
-	if !b.home.needsConfirmation() || head == "" {
-		b.recordPlace()
+	switch {
+	case !b.home.needsConfirmation() || head == "":
+		b.recordPlace(b.home.Now)
+	case !b.home.Move.MayBeCopy():
+		provisional := b.home.Now
+		provisional.IsProvisional = true
+		b.recordPlace(provisional)
 	}
 	b.home.head.Store(&head)
 }
@@ -44,14 +53,14 @@ func (b *Broker) watchArchiveHome() {
 	for isRunning := b.home.needsConfirmation(); isRunning; {
 		isRunning = tick.Sleep(b.life.Alive(), rollbackPause)
 		if !b.home.isUnconfirmed(b.Image().Archive.Head) {
-			b.recordPlace()
+			b.recordPlace(b.home.Now)
 			return
 		}
 	}
 }
 
-func (b *Broker) recordPlace() {
-	if err := b.env.Dir.WriteArchiveHome(b.home.Now); err != nil {
+func (b *Broker) recordPlace(place datadir.ArchiveHome) {
+	if err := b.env.Dir.WriteArchiveHome(place); err != nil {
 		b.env.Logger.Warn("cannot record the place from which the node uses its archive", "error", err)
 	}
 }

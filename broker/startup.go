@@ -42,7 +42,11 @@ func (b *Broker) startNetwork() {
 			}
 		},
 	})
-	b.env.PeerServer.SetSummarizer(b.guard.Summarize)
+	b.env.PeerServer.SetSummarizer(func() *peer.ClusterSummary {
+		summary := *b.guard.Summarize()
+		summary.MayBeOutdated = b.home.Move.MayBeOutdated()
+		return &summary
+	})
 	b.env.PublishIdentity()
 }
 

@@ -43,6 +43,8 @@ type Evidence struct {
 	DeletesAtOnce bool
 
 	Directory Move
+	// JoinsCopy means that the directory has no record of its place, and that of another node may be outdated.
+	JoinsCopy bool
 	// MovedVoters counts the voters for which Move.MayBeCopy holds.
 	Voters, MovedVoters int
 
@@ -102,7 +104,9 @@ var table = []struct {
 	// The node would reuse offsets, so it waits for a recovery. Beside a serving node, that would protect nothing.
 	{LaterArchive, Wait, func(e *Evidence) bool { return e.Archive == HasLaterMetadata && !e.IsClusterServing }},
 	// Only the store can show whether the directory has gone back in time, so the node waits for it or for a consent.
-	{UnprovenCopy, Wait, func(e *Evidence) bool { return e.isAloneWith(Silent) && e.Directory.MayBeOutdated() }},
+	{UnprovenCopy, Wait, func(e *Evidence) bool {
+		return e.isAloneWith(Silent) && (e.Directory.MayBeOutdated() || e.JoinsCopy)
+	}},
 	{SlowStore, Wait, func(e *Evidence) bool { return e.isAloneWith(Silent) && e.Waited < StorePatience }},
 	// The node registers. Its replicas wait for a refill, and then for a witness or a consent.
 	{LaterLogs, Wait, func(e *Evidence) bool { return e.Archive == HasLaterLogs }},

@@ -40,6 +40,10 @@ func TestDecide(t *testing.T) {
 			"a restore without a store", Evidence{Archive: Silent, Directory: Restored, Waited: late},
 			Wait, []Row{UnprovenCopy, Uncompared},
 		},
+		{
+			"an empty node beside restored ones", Evidence{Archive: Silent, JoinsCopy: true, Waited: late},
+			Wait, []Row{UnprovenCopy, Uncompared},
+		},
 
 		{"an empty directory on an archive", Evidence{Archive: Foreign}, Wait, []Row{UsedArchive}},
 		{"a rollback of all nodes", Evidence{Archive: HasLaterMetadata, Waited: late}, Wait, []Row{LaterArchive}},

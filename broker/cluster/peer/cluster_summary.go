@@ -18,6 +18,8 @@ type ClusterSummary struct {
 	Nodes   map[int32]string
 	Topics  int  // including hidden topics, and excluding internal ones
 	IsReady bool // the member has finished its startup
+	// MayBeOutdated means that the member's data directory was copied, restored or moved to another host.
+	MayBeOutdated bool
 	// Safeguards is the result of config.Config.EncodeSafeguards. It is empty for a dedicated controller.
 	Safeguards []byte
 }
@@ -35,7 +37,9 @@ func (s *ClusterSummary) Expects(nodeID int32, address string) bool {
 func (s *ClusterSummary) IsEmpty() bool { return s != nil && s.IsReady && s.Topics == 0 }
 
 func (s *ClusterSummary) encode() *peerpb.ClusterSummary {
-	p := &peerpb.ClusterSummary{Topics: uint32(s.Topics), Ready: s.IsReady, Safeguards: s.Safeguards}
+	p := &peerpb.ClusterSummary{
+		Topics: uint32(s.Topics), Ready: s.IsReady, MayBeOutdated: s.MayBeOutdated, Safeguards: s.Safeguards,
+	}
 	ids := slices.Sorted(maps.Keys(s.Nodes))
 	for _, id := range ids[:min(len(ids), maxSummarizedNodes)] {
 		p.Nodes = append(p.Nodes, &peerpb.Node{NodeId: id, Address: s.Nodes[id]})
@@ -49,6 +53,7 @@ func decodeClusterSummary(p *peerpb.ClusterSummary) *ClusterSummary {
 	}
 	s := &ClusterSummary{
 		Nodes: map[int32]string{}, Topics: int(p.GetTopics()), IsReady: p.GetReady(), Safeguards: p.GetSafeguards(),
+		MayBeOutdated: p.GetMayBeOutdated(),
 	}
 	for _, n := range p.GetNodes() {
 		s.Nodes[n.GetNodeId()] = n.GetAddress()

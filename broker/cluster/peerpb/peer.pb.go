@@ -241,10 +241,11 @@ func (x *IdentifyResponse) GetCluster() *ClusterSummary {
 // ClusterSummary is what a member says about its cluster to a node that does not belong to it.
 type ClusterSummary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []*Node                `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`           // node_id and address of the registered nodes and of the lost ones; none without metadata
-	Topics        uint32                 `protobuf:"varint,2,opt,name=topics,proto3" json:"topics,omitempty"`        // including hidden topics, and excluding internal ones
-	Ready         bool                   `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`          // the member has finished its startup
-	Safeguards    []byte                 `protobuf:"bytes,4,opt,name=safeguards,proto3" json:"safeguards,omitempty"` // of a broker's static settings, in the JSON of settings.json
+	Nodes         []*Node                `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`                                         // node_id and address of the registered nodes and of the lost ones; none without metadata
+	Topics        uint32                 `protobuf:"varint,2,opt,name=topics,proto3" json:"topics,omitempty"`                                      // including hidden topics, and excluding internal ones
+	Ready         bool                   `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`                                        // the member has finished its startup
+	Safeguards    []byte                 `protobuf:"bytes,4,opt,name=safeguards,proto3" json:"safeguards,omitempty"`                               // of a broker's static settings, in the JSON of settings.json
+	MayBeOutdated bool                   `protobuf:"varint,5,opt,name=may_be_outdated,json=mayBeOutdated,proto3" json:"may_be_outdated,omitempty"` // its data directory was copied, restored or moved to another host
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -305,6 +306,13 @@ func (x *ClusterSummary) GetSafeguards() []byte {
 		return x.Safeguards
 	}
 	return nil
+}
+
+func (x *ClusterSummary) GetMayBeOutdated() bool {
+	if x != nil {
+		return x.MayBeOutdated
+	}
+	return false
 }
 
 // Node is a node's identity and address.
@@ -2975,14 +2983,15 @@ const file_peer_proto_rawDesc = "" +
 	"\fpeers_digest\x18\b \x01(\tR\vpeersDigest\x12\x16\n" +
 	"\x06caller\x18\t \x01(\tR\x06caller\x129\n" +
 	"\acluster\x18\n" +
-	" \x01(\v2\x1f.chronik.peer.v1.ClusterSummaryR\acluster\"\x8b\x01\n" +
+	" \x01(\v2\x1f.chronik.peer.v1.ClusterSummaryR\acluster\"\xb3\x01\n" +
 	"\x0eClusterSummary\x12+\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x15.chronik.peer.v1.NodeR\x05nodes\x12\x16\n" +
 	"\x06topics\x18\x02 \x01(\rR\x06topics\x12\x14\n" +
 	"\x05ready\x18\x03 \x01(\bR\x05ready\x12\x1e\n" +
 	"\n" +
 	"safeguards\x18\x04 \x01(\fR\n" +
-	"safeguards\"\x83\x02\n" +
+	"safeguards\x12&\n" +
+	"\x0fmay_be_outdated\x18\x05 \x01(\bR\rmayBeOutdated\"\x83\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12!\n" +

@@ -74,6 +74,8 @@ type ArchiveHome struct {
 	BirthNS   int64  `json:"birthNs,omitempty"`  // of this file; see vfs.FileID
 	Hostname  string `json:"hostname,omitempty"` // of the machine
 	Host      string `json:"host,omitempty"`     // of the advertised peer address, if it is a name
+	// IsProvisional means that the node has joined a cluster that may be a copy, and has not seen a new head since.
+	IsProvisional bool `json:"provisional,omitempty"`
 }
 
 // WriteArchiveHome replaces ArchiveHomeFile, and sets BirthNS to that of the new file. A node does that at every start,

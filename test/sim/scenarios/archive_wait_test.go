@@ -222,6 +222,45 @@ func TestOperatorStartsCopiesWithoutStore(t *testing.T) {
 	})
 }
 
+// The empty node has no sign of its own, and the others would follow it once it served.
+func TestEmptyNodeWaitsBesideCopies(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting)
+		in.rollBackAll()
+		w.SetStore(world.StoreFailing)
+		for _, m := range in.Machines[:2] {
+			m.Start(in.copyDirectory(m)...)
+		}
+		in.node(3).Wipe()
+		in.node(3).Start()
+		time.Sleep(time.Minute)
+		if slices.ContainsFunc(in.Machines, (*world.Machine).IsReady) {
+			w.Fatalf("a node serves:\n%s", in.joinLogs())
+		}
+		w.Must(checkContains(in.node(3).Log(), "of another node was copied"))
+		in.recover(" --without-archive")
+		in.MustRun("produce orders unchecked")
+	})
+}
+
+// A node that has replaced a disk must not wait for the next head before a copy of its directory can be noticed.
+func TestNewNodeRecordsItsPlaceAtOnce(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		in := newIncident(w, 3, archiveSetting)
+		in.awaitArchive()
+		w.SetStore(world.StoreFailing)
+		w.Kill(in.node(3))
+		in.node(3).Wipe()
+		in.node(3).Start()
+		w.Must(awaitReady(in.Machines))
+		in.crash()
+		in.startCopies()
+		w.Must(checkContains(in.node(3).Log(), "is a copy of"))
+	})
+}
+
 func TestRollingRestartNeedsNoStore(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
