@@ -13,9 +13,11 @@ func TestCompareBatches(t *testing.T) {
 		change func(other *batch.Header)
 		isFork bool
 	}{
-		"equal":               {func(*batch.Header) {}, false},
-		"longer":              {func(h *batch.Header) { h.Count, h.MaxTimestamp = 3, 102 }, false},
-		"compacted":           {func(h *batch.Header) { h.Attributes, h.BaseTimestamp = batch.FlagDeleteHorizon, 900 }, false},
+		"equal":  {func(*batch.Header) {}, false},
+		"longer": {func(h *batch.Header) { h.Count, h.MaxTimestamp = 3, 102 }, false},
+		"compacted": {func(h *batch.Header) {
+			h.Attributes, h.BaseTimestamp = batch.FlagDeleteHorizon, 900
+		}, false},
 		"longer and earlier":  {func(h *batch.Header) { h.Count, h.BaseTimestamp = 3, 99 }, true},
 		"another last time":   {func(h *batch.Header) { h.MaxTimestamp = 102 }, true},
 		"another producer":    {func(h *batch.Header) { h.ProducerID = 7 }, true},

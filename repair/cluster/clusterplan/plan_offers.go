@@ -181,7 +181,7 @@ func (p *planner) locateArchive(image *metadata.Image) *archiveLocation {
 	}
 	at := &archiveLocation{ClusterID: cmp.Or(image.ClusterID, p.ClusterID), Head: image.Archive.Head}
 	at.EndsAtHead = image.Archive.IsAbandoned || p.hasDroppedBranch()
-	// The nodes read no manifest after the head of an abandoned archive, whoever has written it.
+	// The nodes read no manifest after the head of an abandoned archive, even if its own writer has put it.
 	if !image.Archive.IsAbandoned {
 		at.Writers = image.Archive.Writers
 	}
