@@ -113,6 +113,53 @@ func testCheckpointWithoutDescriptor(t *testing.T) {
 	}
 }
 
+// noSegmentFS is a disk on which no segment file can be opened while short is set.
+type noSegmentFS struct {
+	vfs.FS
+	short atomic.Bool
+}
+
+func (s *noSegmentFS) OpenFile(name string, flag int) (vfs.File, error) {
+	if s.short.Load() && strings.HasPrefix(name, "data/topics/") && strings.HasSuffix(name, ".log") {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EMFILE}
+	}
+	return s.FS.OpenFile(name, flag)
+}
+
+// Retention and compaction wait for a checkpoint. So if one has left a partition behind, the next one must not depend
+// on further writes. Once a checkpoint covers the whole WAL, an idle node takes no more.
+func TestCheckpointsCatchUpOnAnIdleNode(t *testing.T) {
+	simulate(t, testCheckpointsCatchUpOnAnIdleNode)
+}
+
+func testCheckpointsCatchUpOnAnIdleNode(t *testing.T) {
+	mem := vfstest.NewMem(1)
+	disk := &noSegmentFS{FS: mem}
+	b := startBroker(t, mem, disk, "chronik.checkpoint.interval.ms=1000")
+	storage := b.Storage()
+	isCovered := func() bool { return storage.Checkpointer().Last().LSN == storage.WAL().Synced() }
+	l := mustCreate(t, b, "t")
+	disk.short.Store(true)
+	failOnError(t, <-produce(t, b, l, 10))
+	l.RollBefore(1)
+	time.Sleep(5 * time.Second)
+	if isCovered() {
+		t.Fatal("the checkpoint has not left the partition behind")
+	}
+
+	disk.short.Store(false)
+	time.Sleep(5 * time.Second)
+	if !isCovered() {
+		t.Errorf("the last checkpoint ends at LSN %d, and the WAL at %d", storage.Checkpointer().Last().LSN,
+			storage.WAL().Synced())
+	}
+	before := storage.CheckpointCount()
+	time.Sleep(5 * time.Second)
+	if more := storage.CheckpointCount() - before; more > 0 {
+		t.Errorf("the idle node has taken %d more checkpoints", more)
+	}
+}
+
 // A node whose data directory is moved away stops, instead of acknowledging records that no restart would find. It
 // starts again when the directory is back.
 func TestVanishedDirectory(t *testing.T) { simulate(t, testVanishedDirectory) }

@@ -139,9 +139,6 @@ func (s *Storage) RunCheckpoints() {
 		if !due || time.Now().Before(retryAt) {
 			continue
 		}
-		// The LSN is read before the checkpoint. Frames that are written while it runs then still count as new for the
-		// next one.
-		synced := s.wal.Synced()
 		err := s.checkpoint(s.paceCheckpoint())
 		// A lack of space is not fatal: the previous checkpoint and the WAL still cover every record. Any other error
 		// stops the node.
@@ -157,7 +154,10 @@ func (s *Storage) RunCheckpoints() {
 			s.life.Fail(err)
 			return
 		}
-		lastLSN, lastTime, retryAt = synced, time.Now(), time.Time{}
+		// A checkpoint can end before the WAL does, such as when a partition has not yet learned that its last frames
+		// are durable. Those frames need another checkpoint, even if nothing more is written.
+		lastLSN = s.checkpointer.Last().LSN
+		lastTime, retryAt = time.Now(), time.Time{}
 		lastPeerLSNs = peerLSNs
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/storage/logstate"
 	"chronik.dev/chronik/broker/storage/statefile"
 	"chronik.dev/chronik/broker/storage/wal"
+	"chronik.dev/chronik/internal/loglimit"
 	"chronik.dev/chronik/internal/vfs"
 	"chronik.dev/chronik/internal/waitlock"
 )
@@ -31,6 +32,8 @@ type Checkpointer struct {
 	env  *Env
 	file *statefile.File
 	wal  CheckpointWAL
+
+	limited *slog.Logger // for what each checkpoint repeats while a disk is full
 
 	runMu   waitlock.Mutex      // allows one checkpoint at a time
 	waiting atomic.Int32        // callers that wait for runMu
@@ -52,7 +55,9 @@ type Checkpointer struct {
 // wal/checkpoint. offline has the states of the partitions that recovery did not open; every checkpoint lists them
 // unchanged until ForgetOffline is called.
 func NewCheckpointer(env *Env, file *statefile.File, w CheckpointWAL, offline []logstate.State) *Checkpointer {
-	return &Checkpointer{env: env, file: file, wal: w, offline: slices.Clone(offline)}
+	c := &Checkpointer{env: env, file: file, wal: w, offline: slices.Clone(offline)}
+	c.limited = loglimit.New(c.logger(), 1)
+	return c
 }
 
 // Last returns the last checkpoint that Run made durable.
@@ -184,7 +189,7 @@ func (c *Checkpointer) checkpoint(recycleWAL bool, pacer Pacer) error {
 		}
 		st, ok, err := checkpointInSteps(l, synced, pause)
 		if err != nil {
-			c.logger().Warn("a partition could not be flushed for this checkpoint", "partition", l.Name(), "error", err)
+			c.limited.Warn("a partition could not be flushed for this checkpoint", "partition", l.Name(), "error", err)
 		}
 		if ok {
 			ck.Partitions = append(ck.Partitions, st)
