@@ -66,6 +66,7 @@ func (b *Broker) awaitAdmission(ctx context.Context) error {
 		defer q.isAwaited.Store(false)
 	}
 	defer b.env.EndWait()
+	joinsCopy := false // a node that has given this sign does not withdraw it by being silent
 	for began := time.Now(); ; {
 		found, err := b.askArchive(ctx, comparisonTimeout+time.Since(began))
 		if err != nil {
@@ -73,7 +74,9 @@ func (b *Broker) awaitAdmission(ctx context.Context) error {
 		}
 		e := startup.Evidence{Directory: b.home.Move, Archive: found.state, Waited: time.Since(began)}
 		if found.state != startup.Agrees {
+			e.JoinsCopy = joinsCopy
 			b.addOtherNodes(ctx, &e)
+			joinsCopy = e.JoinsCopy
 		}
 		v := startup.Decide(e)
 		if err := b.markArchiveBy(ctx, v, found); err != nil {

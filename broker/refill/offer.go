@@ -46,7 +46,8 @@ const maxJointBatches = 16
 // served after a rollback has used its leader epochs again, and a loss of metadata leaves no other sign of that. The
 // error wraps ErrUnreadable, so the log waits until an operator does without the archive.
 //
-// readOwn returns the log's batch at an offset. A batch that it cannot read contradicts nothing.
+// readOwn returns the log's batch at an offset. A batch that it cannot read contradicts nothing. Neither does a
+// transaction marker, because a repair may have written it.
 func (o *Offer) CheckJoint(readOwn func(offset int64) []byte) error {
 	whole := *o
 	whole.First = o.Start
@@ -60,6 +61,10 @@ func (o *Offer) CheckJoint(readOwn func(offset int64) []byte) error {
 			}
 			if other, isPlain := parsePlain(piece.Batches); isPlain && other.BaseOffset <= offset {
 				return compareBatches(&own, &other, offset)
+			}
+			if own.BaseOffset < offset {
+				offset = own.BaseOffset // the source may have a plain batch where the log's batch begins
+				continue
 			}
 		}
 		offset = min(offset, own.BaseOffset) - 1
