@@ -30,7 +30,8 @@ type ShareOptions struct {
 //
 // Every request other than Describe writes the whole resulting state, and responds when that record is durable. The
 // state in memory may be ahead of the log after a failed write. That needs no rollback, because the next record of the
-// share partition replaces the missing one.
+// share partition replaces the missing one. Describe does not report a state of which no record is durable, because its
+// caller decides by that whether to create the state.
 type ShareCoordinator struct {
 	opts ShareOptions
 	shardSet[*shareShard]
@@ -41,7 +42,7 @@ func NewShareCoordinator(o ShareOptions) *ShareCoordinator {
 	c := &ShareCoordinator{opts: o}
 	c.shardSet = newShardSet(o.Store, o.IsLeader, func(partition, epoch int32) *shareShard {
 		loop := newEventLoop(o.Store, metadata.ShareStateTopic, partition, epoch, o.Config, o.Logger)
-		return &shareShard{eventLoop: loop, c: c}
+		return &shareShard{eventLoop: loop, c: c, unstored: map[share.Key]bool{}}
 	})
 	return c
 }
@@ -49,8 +50,11 @@ func NewShareCoordinator(o ShareOptions) *ShareCoordinator {
 // shareShard holds the states of one partition of __share_group_state.
 type shareShard struct {
 	*eventLoop
-	c      *ShareCoordinator
-	states share.States // used only on the event loop
+	c *ShareCoordinator
+
+	// These are used only on the event loop.
+	states   share.States
+	unstored map[share.Key]bool // the new states of which no record is known to be durable
 }
 
 // Handle runs a request, and passes the resulting state to done.
@@ -69,7 +73,7 @@ func (c *ShareCoordinator) Handle(r share.Request, done func(share.State, group.
 		case r.Operation != share.Describe:
 			next, err := share.Apply(current, r, c.opts.Now().UnixMilli())
 			s.store(r.Key, next, err, done)
-		case current == nil:
+		case current == nil || s.unstored[r.Key]:
 			done(share.State{Start: share.Unset}, group.None)
 		default:
 			done(*current, group.None)
@@ -84,12 +88,22 @@ func (s *shareShard) store(key share.Key, next *share.State, err *kerr.Error, do
 		return
 	}
 	r, result := record{key: key.Encode()}, share.State{}
+	isNew := next != nil && (s.states[key] == nil || s.unstored[key])
+	if isNew {
+		s.unstored[key] = true
+	}
 	if next == nil {
 		delete(s.states, key)
+		delete(s.unstored, key)
 	} else {
 		s.states[key], r.value, result = next, next.Encode(), *next
 	}
-	s.append(s.c.opts.Now().UnixMilli(), []record{r}, noTxn, func(_ int64, code group.Code) { done(result, code) })
+	s.append(s.c.opts.Now().UnixMilli(), []record{r}, noTxn, func(_ int64, code group.Code) {
+		if isNew && code == group.None {
+			delete(s.unstored, key)
+		}
+		done(result, code)
+	})
 }
 
 // DropDeleted deletes the states of partitions that no longer exist. It does not wait for the tombstones.
