@@ -65,6 +65,7 @@ func (s *simulation) healUnattended(arguments) {
 	s.endFaults()
 	for _, c := range s.sites {
 		s.require("the cluster needs an operator", world.Retry(unattendedTime, func() error {
+			c.restartAfterDiskFaults()
 			return c.Run("cluster status").Err()
 		}))
 	}
@@ -250,12 +251,22 @@ func (s *simulation) findDamage(m *world.Machine, segment string, position int) 
 func (s *simulation) endDiskFaults(m *world.Machine) {
 	if s.hasFaultyDisk[m] {
 		s.siteOf(m).mayExit[m.Process()] = true // it may still be shutting down
+		s.siteOf(m).hadFaultyDisk[m.Process()] = true
 		delete(s.hasFaultyDisk, m)
 	}
 	m.RestoreDisk()
 	m.Resume()
 	m.RejectWrites(false)
 	m.Disk().SetLimit(diskSize)
+}
+
+// restartAfterDiskFaults starts the nodes that were still shutting down when their disks were repaired.
+func (c *site) restartAfterDiskFaults() {
+	for _, m := range c.Machines {
+		if c.hadFaultyDisk[m.Process()] {
+			m.Start()
+		}
+	}
 }
 
 // endFaults ends all faults and starts all nodes. It does not wait for the recovery.

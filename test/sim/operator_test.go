@@ -156,6 +156,7 @@ func (s *simulation) makeHealthy(c *site) {
 		}
 		err = world.Retry(patience, func() error {
 			c.endCarelessness()
+			c.restartAfterDiskFaults()
 			r = c.Run("cluster status")
 			s.checkOwnFault("cluster status", r)
 			if c.mayTakeOverArchive && strings.Contains(r.Stdout, "chronik archive take-over") {
@@ -175,6 +176,7 @@ func (s *simulation) makeHealthy(c *site) {
 		})
 		if err == nil {
 			clear(c.mayExit)
+			clear(c.hadFaultyDisk)
 			return
 		}
 		s.checkExits()

@@ -51,6 +51,7 @@ type site struct {
 	archiveDir    string
 	past          map[effect]bool
 	mayExit       map[*world.Process]bool // a step has ended the process, or its disk has been faulty
+	hadFaultyDisk map[*world.Process]bool // the fault has ended, but the process may still exit because of it
 	damaged       *world.Machine          // the only one that may have lost data
 	drained       *world.Machine
 	removed       []int32 // node IDs
@@ -137,7 +138,7 @@ func (s *simulation) addSite(a arguments) {
 	c := &site{
 		Cluster: s.NewCluster(a.number(0), securitySettings...),
 		past:    map[effect]bool{},
-		mayExit: map[*world.Process]bool{},
+		mayExit: map[*world.Process]bool{}, hadFaultyDisk: map[*world.Process]bool{},
 	}
 	if slices.Contains(a, "archive") {
 		c.setArchive(world.ArchiveDir)
