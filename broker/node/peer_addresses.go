@@ -35,20 +35,29 @@ func (e *Env) OtherNodes(image *metadata.Image) map[int32]string {
 // nodes, because the metadata loses the address of a node when a recovery removes it. Without other nodes, only the
 // recovery epoch changes.
 func (e *Env) WriteMemberMarker(others map[int32]string, recoveryEpoch uint32) error {
-	marker := e.ReadMemberMarker()
-	marker.RecoveryEpoch = max(marker.RecoveryEpoch, recoveryEpoch)
-	if len(others) == 0 {
-		return e.Dir.SetMarker(datadir.MemberFile, marker)
-	}
-	known := marker.Addresses
-	marker.OtherNodes = slices.Sorted(maps.Keys(others))
-	marker.Addresses = maps.Clone(others)
-	for _, id := range slices.Backward(slices.Sorted(maps.Keys(known))) {
-		address, isRegistered := others[id]
-		if address == "" && (isRegistered || len(marker.Addresses) < len(others)+maxFormerAddresses) {
-			marker.Addresses[id] = known[id]
+	return e.UpdateMemberMarker(func(marker *datadir.Member) {
+		marker.RecoveryEpoch = max(marker.RecoveryEpoch, recoveryEpoch)
+		if len(others) == 0 {
+			return
 		}
-	}
+		known := marker.Addresses
+		marker.OtherNodes = slices.Sorted(maps.Keys(others))
+		marker.Addresses = maps.Clone(others)
+		for _, id := range slices.Backward(slices.Sorted(maps.Keys(known))) {
+			address, isRegistered := others[id]
+			if address == "" && (isRegistered || len(marker.Addresses) < len(others)+maxFormerAddresses) {
+				marker.Addresses[id] = known[id]
+			}
+		}
+	})
+}
+
+// UpdateMemberMarker changes some fields of datadir.MemberFile, and keeps the others.
+func (e *Env) UpdateMemberMarker(change func(*datadir.Member)) error {
+	e.memberMarker.Lock()
+	defer e.memberMarker.Unlock()
+	marker := e.ReadMemberMarker()
+	change(&marker)
 	return e.Dir.SetMarker(datadir.MemberFile, marker)
 }
 

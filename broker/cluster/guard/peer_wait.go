@@ -46,7 +46,8 @@ func (g *Directory) remainingWaitLocked() time.Duration {
 // directory.
 func (g *Directory) hasUncomparedPeerLocked() bool {
 	for _, r := range g.meta.Image().Brokers {
-		if r.NodeID != g.NodeID && r.Peer != "" && !g.compared[r.Directory] && !g.peerWait.settled[r.Peer] {
+		_, isCompared := g.compared[r.Directory]
+		if r.NodeID != g.NodeID && r.Peer != "" && !isCompared && !g.peerWait.settled[r.Peer] {
 			return true
 		}
 	}

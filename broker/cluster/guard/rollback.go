@@ -44,6 +44,7 @@ func (g *Directory) LoadRollbackMarker() {
 	if !g.IsClustered() {
 		return
 	}
+	g.loadAbsences()
 	var marker datadir.Rollback
 	found, err := datadir.ReadMarker(g.FS, g.Dir.Path(), datadir.RolledBackFile, &marker)
 	// An unreadable marker does not tell whether only the WAL was rolled back, so the Raft state counts as rolled back
@@ -283,22 +284,27 @@ func (g *Directory) CheckRecoveredWAL() {
 		stored = datadir.ReadWALWatermark(g.FS, g.Dir.Path(), g.Dir.Identity().DirectoryID)
 	}
 	g.mu.Lock()
-	defer g.mu.Unlock()
 	g.peerRecorded.LSN = max(g.peerRecorded.LSN, stored)
 	g.walLSN, g.walOpen = uint64(g.storage.WAL().Synced()), true
 	g.checkWALRollbackLocked()
+	g.mu.Unlock()
+	g.storeAbsences()
 }
 
 // checkWALRollbackLocked detects a WAL that was rolled back. The node then leaves the ISRs of its partitions and copies
 // what it lacks from their leaders.
 func (g *Directory) checkWALRollbackLocked() {
-	// Both a probe and the recovery of the WAL call this, in either order. The comparison needs the WAL to be open, and
-	// a rollback is reported only once.
-	if !g.walOpen || g.walLSN >= g.peerRecorded.LSN || g.MayLackRecords() {
-		return
+	// Both a probe and the recovery of the WAL call this, in either order.
+	if g.walOpen {
+		g.compareLSNsLocked(g.walLSN, g.peerRecorded.LSN)
 	}
-	g.markLostRecordsLocked(
-		fmt.Sprintf("the WAL had reached LSN %d, and was found at %d", g.peerRecorded.LSN, g.walLSN))
+}
+
+// compareLSNsLocked reports a rollback, once, if the WAL was found to end before an LSN that it had reached.
+func (g *Directory) compareLSNsLocked(found, reached uint64) {
+	if found < reached && !g.MayLackRecords() {
+		g.markLostRecordsLocked(fmt.Sprintf("the WAL had reached LSN %d, and was found at %d", reached, found))
+	}
 }
 
 // MarkRollbackByArchive records that the archive has records which this node must have had.

@@ -44,6 +44,9 @@ type Member struct {
 	Addresses map[int32]string `json:"addresses,omitempty"`
 	// RecoveryEpoch is the highest one that the node has known. A recovery after the loss of raft/ must exceed it.
 	RecoveryEpoch uint32 `json:"recoveryEpoch,omitempty"`
+	// AbsentSince has the nodes that have not responded since a start of this one, with the last LSN of the WAL at that
+	// start. Such a node reveals a rollback if it remembers a higher LSN.
+	AbsentSince map[int32]uint64 `json:"absentSince,omitempty"`
 }
 
 // OtherAddresses returns the known addresses of OtherNodes.

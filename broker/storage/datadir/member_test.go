@@ -18,6 +18,15 @@ func TestMemberOfEarlierRelease(t *testing.T) {
 	}
 }
 
+// TestAbsentNodesOfEarlierRelease checks that an upgrade keeps the LSNs with which absent nodes are compared.
+func TestAbsentNodesOfEarlierRelease(t *testing.T) {
+	var m Member
+	_, err := ReadMarker(vfs.OS, "../../../test/testdata/upgrade/absent", MemberFile, &m)
+	if err != nil || !maps.Equal(m.AbsentSince, map[int32]uint64{3: 46}) {
+		t.Errorf("got %+v, error %v", m, err)
+	}
+}
+
 // TestMarkersAfterRecovery checks that an upgrade keeps the recovery epoch, and the wait of a restored replica.
 func TestMarkersAfterRecovery(t *testing.T) {
 	const dir = "../../../test/testdata/upgrade/recovery"
