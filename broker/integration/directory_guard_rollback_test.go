@@ -2,6 +2,7 @@ package integration
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -236,6 +237,34 @@ func TestStaggeredSnapshots(t *testing.T) {
 				t.Errorf("the next offset is %d, want 3", at)
 			}
 		})
+	}
+}
+
+// All nodes stop during an election, of which node 2 alone keeps the term: node 3 has missed it, and node 1 is restored
+// to before its vote. Nodes 1 and 3 must not repeat that election, even before a Raft message of node 2 arrives.
+func TestTermWithoutEntryIsNotUsedAgain(t *testing.T) {
+	simulate(t, testTermWithoutEntryIsNotUsedAgain)
+}
+
+func testTermWithoutEntryIsNotUsedAgain(t *testing.T) {
+	m := newCluster(t, 1, 2, 3)
+	m.AwaitVoters(3)
+	voter := m.Nodes[1].Identity().MemberID
+	disks := map[int32]*vfstest.Mem{1: m.PowerOff(1), 3: m.PowerOff(3)}
+	raft := m.Nodes[2].Meta().Raft()
+	term := raft.Status().Term + 1
+	raft.AdoptTerm(voter, term)
+	m.Await("the new term", func() bool { return raft.Status().Term == term })
+	disks[2] = m.PowerOff(2)
+	for try := range 10 { // which node campaigns first is a race
+		log := m.captureLog()
+		m.StartOn(map[int32]*vfstest.Mem{1: disks[1].Kill(), 2: disks[2].Kill(), 3: disks[3].Kill()})
+		if log.count(fmt.Sprintf(" term=%d\n", term)) > 0 || m.Nodes[1].Meta().Raft().Status().Term <= term {
+			t.Fatalf("start %d has an election in term %d", try, term)
+		}
+		for id := range disks {
+			m.PowerOff(id)
+		}
 	}
 }
 

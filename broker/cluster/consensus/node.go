@@ -264,6 +264,17 @@ func (n *Node) Step(m *raftpb.Message) {
 	}
 }
 
+// AdoptTerm makes this member a follower in the term of another one, if that is higher than its own. Its next campaign
+// is then in a later term.
+func (n *Node) AdoptTerm(member, term uint64) {
+	// A rejected pre-vote is how Raft itself tells a member of a higher term. It has no other effect on a follower.
+	if self := n.Status(); term > self.Term {
+		n.Step(&raftpb.Message{
+			Type: raftpb.MsgPreVoteResp.Enum(), From: &member, To: &self.MemberID, Term: &term, Reject: new(true),
+		})
+	}
+}
+
 // Stop stops the node and closes the log. It may be called more than once.
 func (n *Node) Stop() error {
 	n.stopOnce.Do(func() { close(n.stop) })

@@ -335,6 +335,7 @@ func (g *Directory) compareFirstResponse(r ProbeResult) {
 // VerifyResponse lets Raft messages and heartbeats pass to the member that has responded, unless it has an objection.
 func (g *Directory) VerifyResponse(r ProbeResult) {
 	if r.Node.ID != g.NodeID {
+		g.adoptPeerTerm(r)
 		g.compareFirstResponse(r)
 		g.storeAbsences()
 	}

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"chronik.dev/chronik/broker/node"
 )
 
 // After a crash of all nodes, none may remember how far the logs of the others had reached. A majority that was
@@ -15,6 +17,8 @@ import (
 //     its announcements.
 //   - For preferenceTime, it supports no candidate whose log is less complete than a voter's. That voter may have
 //     committed entries without knowing it. The time is limited, because the voter may be unable to campaign.
+//   - It does not campaign in a term that another member has reached. Restored voters may have forgotten their votes
+//     in that term, and would vote again.
 
 // preferenceTime covers the voter's own wait for its peers and an election.
 const preferenceTime = PeerWaitTimeout + 3*time.Second
@@ -25,6 +29,15 @@ type peerLog struct {
 	applied        uint64
 	end            raftLogEnd // zero unless the member is a voter
 	preferredUntil time.Time
+}
+
+// adoptPeerTerm gives a starting member the term of another one. It must precede the comparison with that member, which
+// may end the wait for the peers and so allow an election.
+func (g *Directory) adoptPeerTerm(r ProbeResult) {
+	_, differs := g.differences()[r.Node.Member]
+	if !g.life.IsReady() && !differs && node.IsQuorumMember(g.meta.Raft().Status().ConfState, r.Node.Member) {
+		g.meta.Raft().AdoptTerm(r.Node.Member, r.GetTerm())
+	}
 }
 
 // recordPeerLogLocked records the response of a verified member.

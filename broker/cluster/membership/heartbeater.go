@@ -194,7 +194,7 @@ func (h *Heartbeater) HandleHeartbeat(
 	highest := h.recordPosition(ctx, from, r)
 	status := h.meta.Raft().Status()
 	response := &peerpb.BeatResponse{
-		Leader: status.Leader, HighestLsn: highest.LSN, HighestRaftIndex: highest.RaftIndex,
+		Leader: status.Leader, Term: status.Term, HighestLsn: highest.LSN, HighestRaftIndex: highest.RaftIndex,
 		LastTerm: status.LastTerm, LastIndex: status.LastIndex, Voters: node.AllVoters(status.ConfState),
 	}
 	if from.ID != h.NodeID { // a node also probes its own address

@@ -1657,6 +1657,7 @@ type BeatResponse struct {
 	// sender.
 	SyncedLsn     uint64 `protobuf:"varint,15,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`
 	RaftIndex     uint64 `protobuf:"varint,16,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`
+	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"` // its current Raft term, which may have no entry; 0 from earlier releases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1799,6 +1800,13 @@ func (x *BeatResponse) GetSyncedLsn() uint64 {
 func (x *BeatResponse) GetRaftIndex() uint64 {
 	if x != nil {
 		return x.RaftIndex
+	}
+	return 0
+}
+
+func (x *BeatResponse) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
 	}
 	return 0
 }
@@ -3098,7 +3106,7 @@ const file_peer_proto_rawDesc = "" +
 	"\x04Stop\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\tR\x04next\"\x9e\x04\n" +
+	"\x04next\x18\x03 \x01(\tR\x04next\"\xb2\x04\n" +
 	"\fBeatResponse\x12\x19\n" +
 	"\blease_ms\x18\x01 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x1f\n" +
@@ -3125,7 +3133,8 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"synced_lsn\x18\x0f \x01(\x04R\tsyncedLsn\x12\x1d\n" +
 	"\n" +
-	"raft_index\x18\x10 \x01(\x04R\traftIndex\"G\n" +
+	"raft_index\x18\x10 \x01(\x04R\traftIndex\x12\x12\n" +
+	"\x04term\x18\x11 \x01(\x04R\x04term\"G\n" +
 	"\x0fTopicPartitions\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
 	"\n" +
