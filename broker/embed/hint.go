@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/internal/systemd"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -69,6 +70,9 @@ func withHint(err error, dir string) error {
 	for _, h := range hints {
 		if errors.Is(err, h.cause) {
 			next := h.next
+			if errors.Is(err, guard.ErrRolledBack) {
+				next = strings.TrimSuffix(next, "; no acknowledged record is lost")
+			}
 			isDenied := errors.Is(h.cause, fs.ErrPermission)
 			if file := pathOutsideDataDir(err, dir); file != "" && isDenied {
 				next = fmt.Sprintf("give the node's user access to %s, and restart the node", file)

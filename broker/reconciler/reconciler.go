@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"google.golang.org/protobuf/proto"
 
+	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/resync"
 	"chronik.dev/chronik/broker/cluster/serving"
 	"chronik.dev/chronik/broker/coordinator/txnrouter"
@@ -36,6 +37,7 @@ type Reconciler struct {
 	coordinators *txnrouter.Coordinators
 	incidents    *node.IncidentLog
 	offline      *resync.OfflineLogs
+	guard        *guard.Directory
 
 	// Only the goroutine of run uses the remaining fields.
 
@@ -54,6 +56,7 @@ type Reconciler struct {
 // New creates the reconciler of a node.
 func New(
 	p *node.Parts, repl *serving.Replication, coords *txnrouter.Coordinators, offline *resync.OfflineLogs,
+	dirGuard *guard.Directory,
 ) *Reconciler {
 	return &Reconciler{
 		Env:          p.Env,
@@ -66,6 +69,7 @@ func New(
 		replication:  repl,
 		coordinators: coords,
 		offline:      offline,
+		guard:        dirGuard,
 	}
 }
 
@@ -92,6 +96,7 @@ func (r *Reconciler) Run(joined bool) {
 				continue
 			}
 			registered = true
+			r.guard.RecordStart()
 			if joined {
 				r.recordUnassigned(image)
 			}

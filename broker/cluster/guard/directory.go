@@ -54,13 +54,14 @@ type Directory struct {
 	probing      sync.WaitGroup
 	wake         chan struct{} // holds a value while a member waits to be probed
 
-	rolledBack         atomic.Bool // the data directory was rolled back
-	onlyRaft           atomic.Bool // see datadir.Rollback
-	rollbackRegistered atomic.Bool // a registration has reported the rollback
-	hasStalePeers      atomic.Bool // see arePeersStale
-	summaries          summaryCache
-	stored             storedAbsences
-	excludeOnce        sync.Once
+	rolledBack          atomic.Bool // the data directory was rolled back
+	onlyRaft            atomic.Bool // see datadir.Rollback
+	rollbackRegistered  atomic.Bool // a registration has reported the rollback
+	hasStalePeers       atomic.Bool // see arePeersStale
+	hasObsoletePosition atomic.Bool // another node has a position from before a registered rollback
+	summaries           summaryCache
+	starts              startHistory
+	excludeOnce         sync.Once
 
 	// mu guards the remaining fields. broker.Open sets some of them without it, before the first probe.
 	mu sync.Mutex
@@ -71,14 +72,13 @@ type Directory struct {
 	walOpen   bool   // walLSN is known
 	// the highest durable position that another node has recorded for this directory
 	peerRecorded controller.DurablePosition
-	compared     map[[16]byte]int32 // the nodes that have contributed to peerRecorded, by directory ID
-	absentSince  map[int32]uint64   // see absent_peers.go
-	verified     map[uint64]bool    // the members that were probed and had no objection
-	requested    map[string]bool    // the addresses of unverified members that have sent a message
-	responded    map[string]bool    // the addresses at which this node or a verified member has responded
-	suspended    error              // why this member exchanges no Raft messages at all; normally nil
-	suspendedIn  uint32             // the recovery epoch in which an earlier process was suspended
-	bestLog      raftLogEnd         // see tryResume; normally zero
+	compared     map[[16]byte]bool // the directory IDs of the nodes that have contributed to peerRecorded
+	verified     map[uint64]bool   // the members that were probed and had no objection
+	requested    map[string]bool   // the addresses of unverified members that have sent a message
+	responded    map[string]bool   // the addresses at which this node or a verified member has responded
+	suspended    error             // why this member exchanges no Raft messages at all; normally nil
+	suspendedIn  uint32            // the recovery epoch in which an earlier process was suspended
+	bestLog      raftLogEnd        // see tryResume; normally zero
 	peerWait     peerWait
 	differing    map[uint64]difference // the members whose metadata differed in the latest conclusive comparison
 	alarms       map[uint64]alarm      // by member; includes those that no longer apply
@@ -91,22 +91,21 @@ type Directory struct {
 // NewDirectory creates the guard. Check and StartProbes start it.
 func NewDirectory(p *node.Parts, clock *Clock) *Directory {
 	return &Directory{
-		Env:         p.Env,
-		life:        p.Life,
-		meta:        p.Meta,
-		deletions:   p.Deletions,
-		storage:     p.Storage,
-		incidents:   p.Incidents,
-		clock:       clock,
-		wake:        make(chan struct{}, 1),
-		compared:    map[[16]byte]int32{},
-		absentSince: map[int32]uint64{},
-		verified:    map[uint64]bool{},
-		requested:   map[string]bool{},
-		responded:   map[string]bool{},
-		differing:   map[uint64]difference{},
-		peerLogs:    map[uint64]peerLog{},
-		alarms:      map[uint64]alarm{},
+		Env:       p.Env,
+		life:      p.Life,
+		meta:      p.Meta,
+		deletions: p.Deletions,
+		storage:   p.Storage,
+		incidents: p.Incidents,
+		clock:     clock,
+		wake:      make(chan struct{}, 1),
+		compared:  map[[16]byte]bool{},
+		verified:  map[uint64]bool{},
+		requested: map[string]bool{},
+		responded: map[string]bool{},
+		differing: map[uint64]difference{},
+		peerLogs:  map[uint64]peerLog{},
+		alarms:    map[uint64]alarm{},
 	}
 }
 
@@ -209,7 +208,7 @@ func (g *Directory) probeRound(ctx context.Context, first bool) error {
 		timeout = g.laterProbeTimeout()
 	}
 	results := g.probeWithin(ctx, timeout, g.ProbeTargets(self.Leader == 0 || mayExpire))
-	g.storeAbsences()
+	g.storeStarts()
 	if err := g.checkCopy(ctx, results); err != nil {
 		return err
 	}
@@ -288,6 +287,7 @@ func (g *Directory) probeWithin(ctx context.Context, timeout time.Duration, addr
 			g.clock.ObservePeer(r.Node.ID, sent, r.BeatResponse)
 			// The metadata is compared first, because Raft messages pass as soon as the member is verified.
 			g.EndComparison(comparison, r.Node.ID, r.Node.Member, r.BeatResponse)
+			g.adoptPeerTerm(*r)
 			g.VerifyResponse(*r)
 		}
 		g.observeProbe(*r) // after the comparison, which may suspend this member
@@ -311,38 +311,33 @@ func callAll(
 	return results
 }
 
-// compareFirstResponse compares the first response from a data directory with what this directory held at startup.
-func (g *Directory) compareFirstResponse(r ProbeResult) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	// Only the first response counts, because later ones include what this process has reported. The key is the
-	// directory ID, because a node keeps those reports when it rejoins as a new member.
-	if _, isCompared := g.compared[r.Node.Directory]; isCompared {
-		return
-	}
-	g.compared[r.Node.Directory] = r.Node.ID
-	g.peerRecorded.LSN = max(g.peerRecorded.LSN, r.GetHighestLsn())
-	g.peerRecorded.RaftIndex = max(g.peerRecorded.RaftIndex, r.GetHighestRaftIndex())
-	g.endAbsenceLocked(r)
-	g.checkWALRollbackLocked()
-	// The other node knows of entries that this Raft log no longer has. The member may have lost a vote too, and could
-	// vote twice in one term.
-	if !g.newMember && g.raftIndex < r.GetHighestRaftIndex() {
-		g.suspendLocked(raftRollbackError(g.raftIndex, r.Node.ID, r.GetHighestRaftIndex()))
-	}
-}
-
-// VerifyResponse lets Raft messages and heartbeats pass to the member that has responded, unless it has an objection.
+// VerifyResponse compares the first response from a data directory with what this directory held at startup.
 func (g *Directory) VerifyResponse(r ProbeResult) {
-	if r.Node.ID != g.NodeID {
-		g.adoptPeerTerm(r)
-		g.compareFirstResponse(r)
-		g.storeAbsences()
-	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if r.Node.ID == g.NodeID {
 		g.responded[r.Address] = true
+		return
+	}
+	// Only the first response counts, because later ones include what this process has reported. The key is the
+	// directory ID, because a node keeps those reports when it rejoins as a new member.
+	if !g.compared[r.Node.Directory] {
+		g.compared[r.Node.Directory] = true
+		if g.compareWithNextStartLocked(r) {
+			g.hasObsoletePosition.Store(true)
+		} else {
+			g.peerRecorded.LSN = max(g.peerRecorded.LSN, r.GetHighestLsn())
+		}
+		g.peerRecorded.RaftIndex = max(g.peerRecorded.RaftIndex, r.GetHighestRaftIndex())
+		g.checkWALRollbackLocked()
+		// The other node knows of entries that this Raft log no longer has. The member may have lost a vote too, and
+		// could vote twice in one term.
+		if !g.newMember && g.raftIndex < r.GetHighestRaftIndex() {
+			g.suspendLocked(raftRollbackError(g.raftIndex, r.Node.ID, r.GetHighestRaftIndex()))
+		}
+	}
+	// If a rollback could not be recorded, the member must keep the position that reveals it.
+	if g.life.Err() != nil {
 		return
 	}
 	if !g.verified[r.Node.Member] {

@@ -46,8 +46,7 @@ func (g *Directory) remainingWaitLocked() time.Duration {
 // directory.
 func (g *Directory) hasUncomparedPeerLocked() bool {
 	for _, r := range g.meta.Image().Brokers {
-		_, isCompared := g.compared[r.Directory]
-		if r.NodeID != g.NodeID && r.Peer != "" && !isCompared && !g.peerWait.settled[r.Peer] {
+		if r.NodeID != g.NodeID && r.Peer != "" && !g.compared[r.Directory] && !g.peerWait.settled[r.Peer] {
 			return true
 		}
 	}

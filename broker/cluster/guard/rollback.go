@@ -44,7 +44,8 @@ func (g *Directory) LoadRollbackMarker() {
 	if !g.IsClustered() {
 		return
 	}
-	g.loadAbsences()
+	g.starts.stored = g.ReadMemberMarker().Starts
+	g.starts.list = g.starts.stored
 	var marker datadir.Rollback
 	found, err := datadir.ReadMarker(g.FS, g.Dir.Path(), datadir.RolledBackFile, &marker)
 	// An unreadable marker does not tell whether only the WAL was rolled back, so the Raft state counts as rolled back
@@ -284,11 +285,10 @@ func (g *Directory) CheckRecoveredWAL() {
 		stored = datadir.ReadWALWatermark(g.FS, g.Dir.Path(), g.Dir.Identity().DirectoryID)
 	}
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.peerRecorded.LSN = max(g.peerRecorded.LSN, stored)
 	g.walLSN, g.walOpen = uint64(g.storage.WAL().Synced()), true
 	g.checkWALRollbackLocked()
-	g.mu.Unlock()
-	g.storeAbsences()
 }
 
 // checkWALRollbackLocked detects a WAL that was rolled back. The node then leaves the ISRs of its partitions and copies
@@ -406,11 +406,15 @@ func (g *Directory) staleRaftError(stale *raftdump.StaleError) error {
 
 // MarkRollbackRegistered records that the metadata has a registration that reported the rollback.
 func (g *Directory) MarkRollbackRegistered() {
+	defer g.storeStarts()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	// The marker of a suspended member must stay, because it keeps the suspension in effect after a restart.
 	if g.suspended != nil || g.rollbackRegistered.Swap(true) {
 		return
+	}
+	if g.MayLackRecords() && g.IsClustered() {
+		g.addStartLocked(rollbackKnown)
 	}
 	if err := g.Dir.ClearMarker(datadir.RolledBackFile); err != nil {
 		g.Logger.Warn("the next startup will treat the data directory as rolled back again", "error", err)

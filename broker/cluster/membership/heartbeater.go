@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
+	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -104,6 +105,14 @@ func (h *Heartbeater) DurablePosition() controller.DurablePosition {
 	return controller.DurablePosition{LSN: uint64(h.storage.WAL().Synced()), RaftIndex: h.meta.Raft().Status().Applied}
 }
 
+// reportedPosition returns the position for other nodes, which is zero while the guard withholds it.
+func (h *Heartbeater) reportedPosition() controller.DurablePosition {
+	if position := h.DurablePosition(); h.guard.MayReport(position) {
+		return position
+	}
+	return controller.DurablePosition{}
+}
+
 // Run sends heartbeats until the node closes.
 func (h *Heartbeater) Run() {
 	if !h.IsClustered() {
@@ -133,20 +142,23 @@ func (h *Heartbeater) Run() {
 func (h *Heartbeater) SendHeartbeats() {
 	ctx, cancel := context.WithTimeout(h.life.Draining(), heartbeatTimeout)
 	defer cancel()
-	position, comparison := h.DurablePosition(), h.guard.BeginComparison()
+	// An unverified member must not learn this process's position before it was probed. Its record of the earlier
+	// process is the evidence of a rollback. The list precedes the request, which depends on the probes.
+	var verified []*metadata.Broker
+	for _, other := range h.meta.Image().Brokers {
+		if other.NodeID != h.NodeID && h.guard.IsVerified(other.Member) {
+			verified = append(verified, other)
+		}
+	}
+	position, comparison := h.reportedPosition(), h.guard.BeginComparison()
 	request := &peerpb.BeatRequest{
 		NodeId: h.NodeID, SyncedLsn: position.LSN, RaftIndex: position.RaftIndex,
-		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.IsRollbackRegistered(),
+		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.NeedsPositionReset(),
 		LeaseMs: uint32(h.Static.Lease().Milliseconds()), Comparison: comparison.Request,
 		Unserved: encodeUnserved(h.unserved.Local()), Speed: h.lease.speeds.latest.Load(),
 	}
 	var wg sync.WaitGroup
-	for _, other := range h.meta.Image().Brokers {
-		// An unverified member must not learn this process's position before it was probed. Its record of the earlier
-		// process is the evidence of a rollback.
-		if other.NodeID == h.NodeID || !h.guard.IsVerified(other.Member) {
-			continue
-		}
+	for _, other := range verified {
 		wg.Go(func() {
 			sent := time.Now()
 			response, err := h.Network.Beat(ctx, other.Member, request)
@@ -208,7 +220,7 @@ func (h *Heartbeater) HandleHeartbeat(
 	}
 	// As in SendHeartbeats, only a verified member may learn this process's position.
 	if h.life.IsReady() && h.guard.IsVerified(from.Member) {
-		own := h.DurablePosition()
+		own := h.reportedPosition()
 		response.SyncedLsn = own.LSN
 		response.RaftIndex = own.RaftIndex
 	}

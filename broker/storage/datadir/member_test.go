@@ -18,11 +18,11 @@ func TestMemberOfEarlierRelease(t *testing.T) {
 	}
 }
 
-// TestAbsentNodesOfEarlierRelease checks that an upgrade keeps the LSNs with which absent nodes are compared.
-func TestAbsentNodesOfEarlierRelease(t *testing.T) {
+// TestStartsOfEarlierRelease checks that an upgrade keeps the starts with which a late witness is compared.
+func TestStartsOfEarlierRelease(t *testing.T) {
 	var m Member
-	_, err := ReadMarker(vfs.OS, "../../../test/testdata/upgrade/absent", MemberFile, &m)
-	if err != nil || !maps.Equal(m.AbsentSince, map[int32]uint64{3: 46}) {
+	_, err := ReadMarker(vfs.OS, "../../../test/testdata/upgrade/starts", MemberFile, &m)
+	if err != nil || !slices.Equal(m.Starts, []Registration{{22, 47}, {26, 59}}) {
 		t.Errorf("got %+v, error %v", m, err)
 	}
 }

@@ -5,17 +5,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"chronik.dev/chronik/broker/storage/datadir"
-	"chronik.dev/chronik/test/sim/world"
 )
-
-func (in *incident) readMemberFile(m *world.Machine) (member datadir.Member) {
-	in.w.Helper()
-	_, err := datadir.ReadMarker(m.Disk(), m.DataDir(), datadir.MemberFile, &member)
-	in.w.Must(err)
-	return member
-}
 
 // serveWithoutWitness lets node 1 serve and restart while node 3 is absent. restore is that of outdateWithOneWitness.
 func (in *incident) serveWithoutWitness(restore bool) (partition string) {
@@ -105,9 +95,6 @@ func TestReplacedAbsentNodeIsNoRollback(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				if log := in.node(1).Log(); strings.Contains(log, "older state") {
 					in.w.Fatalf("a restart was taken for a rollback:\n%s", log)
-				}
-				if since := in.readMemberFile(in.node(1)).AbsentSince; len(since) > 0 {
-					in.w.Fatalf("node 1 still lists %v as absent", since)
 				}
 				in.checkRecords()
 			})

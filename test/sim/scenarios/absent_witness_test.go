@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -36,7 +38,11 @@ func (in *incident) outdateWithOneWitness(restore bool) (partition string) {
 	in.node(2).Stop()
 	time.Sleep(5 * time.Second)
 	old := in.snapshot()
-	in.MustRun("produce solo lost --partition " + partition)
+	// A new producer ID could change the metadata, which would reveal the rollback by itself.
+	client := in.Client(kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	lost := &kgo.Record{Topic: "solo", Partition: int32(partition[0] - '0'), Value: []byte("lost")}
+	in.w.Must(client.ProduceSync(in.w.Context(), lost).FirstErr())
+	client.Close()
 	time.Sleep(70 * time.Second) // for a checkpoint of node 3
 	in.crash()
 	if restore {
@@ -47,40 +53,37 @@ func (in *incident) outdateWithOneWitness(restore bool) (partition string) {
 
 func TestAbsentWitnessRevealsRollbackAfterRestarts(t *testing.T) {
 	runIncident(t, func(in *incident) {
-		partition := in.outdateWithOneWitness(true)
-		in.writeWithoutNode3(partition)
-		in.restartNode1()
+		partition := in.serveWithoutWitness(true)
 		in.restartNode1()
 		in.node(3).Start()
-		time.Sleep(30 * time.Second)
-		in.w.Must(checkContains(in.node(1).Log(), "the disk was restored to an older state"))
-		in.w.Must(checkContains(in.recover(""), "solo", "--accept-loss unknown"))
+		in.expectRollback(partition)
 		in.restartNode1()
 		in.checkNoRollback(partition)
 	})
 }
 
-// After its return, node 3 learns LSNs that are higher than the one at which node 1 had started without it.
+// After its return, node 3 learns LSNs that are higher than those at which node 1 had started without it.
 func TestReturnOfAbsentNodeIsNoRollback(t *testing.T) {
-	t.Parallel()
-	for name, isDiskFull := range map[string]bool{"with free space": false, "while the disk is full": true} {
-		t.Run(name, func(t *testing.T) {
-			runIncident(t, func(in *incident) {
-				partition := in.outdateWithOneWitness(false)
-				in.writeWithoutNode3(partition)
-				in.restartNode1()
-				if isDiskFull {
-					in.node(1).FailOpens(refuseMemberFile)
-				}
-				in.node(3).Start()
-				time.Sleep(10 * time.Second)
-				in.w.Kill(in.node(1))
-				in.node(1).FailOpens(func(string) error { return nil })
-				in.node(1).Start()
-				in.checkNoRollback(partition)
-			})
-		})
-	}
+	runIncident(t, func(in *incident) {
+		partition := in.serveWithoutWitness(false)
+		in.node(3).Start()
+		time.Sleep(10 * time.Second)
+		in.restartNode1()
+		in.checkNoRollback(partition)
+	})
+}
+
+func TestStartIsRecordedAfterFullDisk(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		partition := in.outdateWithOneWitness(true)
+		in.node(1).FailOpens(refuseMemberFile)
+		in.writeWithoutNode3(partition)
+		in.node(1).FailOpens(func(string) error { return nil })
+		time.Sleep(2 * time.Second)
+		in.restartNode1()
+		in.node(3).Start()
+		in.expectRollback(partition)
+	})
 }
 
 // refuseMemberFile is a disk that has no space for a new datadir.MemberFile.
@@ -99,4 +102,77 @@ func (in *incident) checkNoRollback(partition string) {
 		in.w.Fatalf("an ordinary restart was taken for a rollback:\n%s", log)
 	}
 	in.MustRun("produce solo last --partition " + partition)
+}
+
+// Node 1 cannot record the rollback that node 3 reveals, so its next process must find the sign again.
+func TestRollbackRevealedOnFullDiskIsKept(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		partition := in.serveWithoutWitness(true)
+		in.node(1).FillDisk()
+		in.node(3).Start()
+		time.Sleep(30 * time.Second)
+		if in.node(1).IsRunning() || strings.Contains(in.node(1).Log(), "no acknowledged record is lost") {
+			in.w.Fatalf("node 1 must stop, and promise nothing:\n%s", in.node(1).Log())
+		}
+		in.node(1).Disk().SetLimit(1 << 40)
+		in.node(1).Start()
+		in.expectRollback(partition)
+	})
+}
+
+// A member that rejoins begins with a Raft index from before its earlier starts, and with a WAL that has grown since.
+func TestRejoinBeforeLateWitnessIsNoRollback(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		partition := in.serveWithoutWitness(false)
+		in.MustRun("produce solo more --partition " + partition)
+		in.crash()
+		in.node(3).Start()
+		in.node(2).Start()
+		in.remove(in.node(1), "raft")
+		in.node(1).Start()
+		in.AwaitHealthy()
+		in.restartNode1()
+		in.checkNoRollback(partition)
+	})
+}
+
+// Node 2 reveals the rollback, and an operator accepts the loss. Node 3 knows only of the same rollback.
+func TestAcceptedRollbackIsNotReportedByLateWitness(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		_, partition := in.outdateOnlyReplica()
+		client := in.Client(kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		old := in.snapshot()
+		for range 100 {
+			r := &kgo.Record{Topic: "solo", Partition: int32(partition[0] - '0'), Value: []byte("lost")}
+			in.w.Must(client.ProduceSync(in.w.Context(), r).FirstErr())
+		}
+		client.Close()
+		time.Sleep(70 * time.Second)
+		in.crashAndRestore(old[:1])
+		in.node(1).Start()
+		in.node(2).Start()
+		time.Sleep(30 * time.Second)
+		_, apply := in.plan(in.recoverLine())
+		in.typeIn(apply) // fails, because the replicated partitions wait for node 3
+		in.MustRun("produce solo new --partition " + partition)
+		in.restartNode1()
+		in.node(3).Start()
+		time.Sleep(10 * time.Second)
+		in.checkNoRollback(partition)
+	})
+}
+
+// Node 3 boots once before its volume is mounted.
+func TestWitnessRevealsRollbackAfterStartWithoutVolume(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		partition := in.serveWithoutWitness(true)
+		volume := in.node(3).Disk().Kill()
+		in.node(3).Wipe()
+		in.node(3).Start()
+		time.Sleep(20 * time.Second)
+		in.node(3).Stop()
+		in.node(3).SetDisk(volume)
+		in.node(3).Start()
+		in.expectRollback(partition)
+	})
 }
