@@ -70,6 +70,16 @@ func (t *PositionTracker) Reset(directory [16]byte, p DurablePosition) {
 	t.highest[directory] = p
 }
 
+// ForgetBefore drops the recorded position of a directory if it precedes a Raft index, at which its node has registered
+// a rollback. That also reaches a node which was absent during the Reset, or has lost it in a crash.
+func (t *PositionTracker) ForgetBefore(directory [16]byte, raftIndex uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.highest[directory].RaftIndex < raftIndex {
+		delete(t.highest, directory)
+	}
+}
+
 // positionEntrySize is the encoded size of one entry: the directory ID, then the WAL LSN and the Raft index in
 // little-endian order.
 const positionEntrySize = 32

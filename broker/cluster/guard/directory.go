@@ -54,14 +54,13 @@ type Directory struct {
 	probing      sync.WaitGroup
 	wake         chan struct{} // holds a value while a member waits to be probed
 
-	rolledBack          atomic.Bool // the data directory was rolled back
-	onlyRaft            atomic.Bool // see datadir.Rollback
-	rollbackRegistered  atomic.Bool // a registration has reported the rollback
-	hasStalePeers       atomic.Bool // see arePeersStale
-	hasObsoletePosition atomic.Bool // another node has a position from before a registered rollback
-	summaries           summaryCache
-	starts              startHistory
-	excludeOnce         sync.Once
+	rolledBack         atomic.Bool // the data directory was rolled back
+	onlyRaft           atomic.Bool // see datadir.Rollback
+	rollbackRegistered atomic.Bool // a registration has reported the rollback
+	hasStalePeers      atomic.Bool // see arePeersStale
+	summaries          summaryCache
+	starts             startHistory
+	excludeOnce        sync.Once
 
 	// mu guards the remaining fields. broker.Open sets some of them without it, before the first probe.
 	mu sync.Mutex
@@ -279,6 +278,7 @@ func (g *Directory) probeWithin(ctx context.Context, timeout time.Duration, addr
 	comparison := g.beginProbeComparison()
 	request := &peerpb.BeatRequest{
 		NodeId: g.NodeID, DeletionHold: g.deletions.PendingHold(), Comparison: comparison.Request,
+		RollbackIndex: g.RollbackIndex(),
 	}
 	results := callAll(ctx, timeout, addresses, func(ctx context.Context, r *ProbeResult) {
 		sent := time.Now()
@@ -323,11 +323,8 @@ func (g *Directory) VerifyResponse(r ProbeResult) {
 	// directory ID, because a node keeps those reports when it rejoins as a new member.
 	if !g.compared[r.Node.Directory] {
 		g.compared[r.Node.Directory] = true
-		if g.compareWithNextStartLocked(r) {
-			g.hasObsoletePosition.Store(true)
-		} else {
-			g.peerRecorded.LSN = max(g.peerRecorded.LSN, r.GetHighestLsn())
-		}
+		g.compareWithNextStartLocked(r)
+		g.peerRecorded.LSN = max(g.peerRecorded.LSN, r.GetHighestLsn())
 		g.peerRecorded.RaftIndex = max(g.peerRecorded.RaftIndex, r.GetHighestRaftIndex())
 		g.checkWALRollbackLocked()
 		// The other node knows of entries that this Raft log no longer has. The member may have lost a vote too, and

@@ -44,8 +44,7 @@ func (g *Directory) LoadRollbackMarker() {
 	if !g.IsClustered() {
 		return
 	}
-	g.starts.stored = g.ReadMemberMarker().Starts
-	g.starts.list = g.starts.stored
+	g.loadStarts()
 	var marker datadir.Rollback
 	found, err := datadir.ReadMarker(g.FS, g.Dir.Path(), datadir.RolledBackFile, &marker)
 	// An unreadable marker does not tell whether only the WAL was rolled back, so the Raft state counts as rolled back
@@ -406,15 +405,14 @@ func (g *Directory) staleRaftError(stale *raftdump.StaleError) error {
 
 // MarkRollbackRegistered records that the metadata has a registration that reported the rollback.
 func (g *Directory) MarkRollbackRegistered() {
-	defer g.storeStarts()
+	if g.MayLackRecords() {
+		g.recordRegistration(func() uint64 { return rollbackKnown })
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	// The marker of a suspended member must stay, because it keeps the suspension in effect after a restart.
 	if g.suspended != nil || g.rollbackRegistered.Swap(true) {
 		return
-	}
-	if g.MayLackRecords() && g.IsClustered() {
-		g.addStartLocked(rollbackKnown)
 	}
 	if err := g.Dir.ClearMarker(datadir.RolledBackFile); err != nil {
 		g.Logger.Warn("the next startup will treat the data directory as rolled back again", "error", err)

@@ -50,20 +50,33 @@ type startHistory struct {
 	hasFailed    bool // the latest write has failed; writing guards it
 }
 
-// RecordStart records the first registration of this process. It must precede the writes that the registration allows.
-func (g *Directory) RecordStart() {
-	if image := g.meta.Image(); g.IsClustered() && len(image.Brokers) > 1 {
-		g.mu.Lock()
-		g.addStartLocked(uint64(g.storage.WAL().Synced()))
-		g.mu.Unlock()
-		g.storeStarts()
+// loadStarts reads the starts of earlier processes. The next write replaces a file that cannot be read.
+func (g *Directory) loadStarts() {
+	var marker datadir.Member
+	if _, err := datadir.ReadMarker(g.FS, g.Dir.Path(), datadir.MemberFile, &marker); err != nil {
+		g.Logger.Warn("the earlier starts of this node are unknown, so a rollback before them may go unnoticed",
+			"error", err)
+		return
 	}
+	g.starts.list, g.starts.stored = marker.Starts, marker.Starts
 }
 
-func (g *Directory) addStartLocked(lsn uint64) {
-	if self := g.meta.Image().Brokers[g.NodeID]; self != nil {
-		g.starts.list = g.starts.list.with(datadir.Registration{RaftIndex: uint64(self.Epoch), LSN: lsn})
+// RecordStart records the first registration of this process. It must precede the writes that the registration allows.
+func (g *Directory) RecordStart() {
+	g.recordRegistration(func() uint64 { return uint64(g.storage.WAL().Synced()) })
+}
+
+// recordRegistration adds the latest registration to the starts, unless the cluster has no other node. It reads the LSN
+// under the lock, so that MayReport knows the start before any higher LSN is read.
+func (g *Directory) recordRegistration(readLSN func() uint64) {
+	brokers := g.meta.Image().Brokers
+	if !g.IsClustered() || len(brokers) < 2 || brokers[g.NodeID] == nil {
+		return
 	}
+	g.mu.Lock()
+	g.starts.list = g.starts.list.with(datadir.Registration{RaftIndex: uint64(brokers[g.NodeID].Epoch), LSN: readLSN()})
+	g.mu.Unlock()
+	g.storeStarts()
 }
 
 // storeStarts brings the file up to date. Each round of probes calls it, and so repeats a failed write.
@@ -97,17 +110,19 @@ func (g *Directory) MayReport(p controller.DurablePosition) bool {
 	return !isEarly
 }
 
-// compareWithNextStartLocked compares the position that another node remembers with the start that has followed it. It
-// reports whether that position precedes a rollback which has been registered.
-func (g *Directory) compareWithNextStartLocked(r ProbeResult) (isObsolete bool) {
-	start, exists := g.starts.list.findNext(r.GetHighestRaftIndex())
-	if exists {
+// compareWithNextStartLocked compares the position that another node remembers with the start that has followed it.
+func (g *Directory) compareWithNextStartLocked(r ProbeResult) {
+	if start, exists := g.starts.list.findNext(r.GetHighestRaftIndex()); exists {
 		g.compareLSNsLocked(start.LSN, r.GetHighestLsn())
 	}
-	return start.LSN == rollbackKnown && r.GetHighestLsn() > 0
 }
 
-// NeedsPositionReset reports whether other nodes may remember positions from before a registered rollback.
-func (g *Directory) NeedsPositionReset() bool {
-	return g.rollbackRegistered.Load() || g.hasObsoletePosition.Load()
+// RollbackIndex returns the Raft index at which this node has registered its latest rollback, or 0.
+func (g *Directory) RollbackIndex() uint64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if l := g.starts.list; len(l) > 0 && l[0].LSN == rollbackKnown {
+		return l[0].RaftIndex
+	}
+	return 0
 }

@@ -11,7 +11,6 @@ import (
 	"chronik.dev/chronik/broker/cluster/guard"
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/cluster/peerpb"
-	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/node"
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/broker/storage/logstate"
@@ -142,23 +141,21 @@ func (h *Heartbeater) Run() {
 func (h *Heartbeater) SendHeartbeats() {
 	ctx, cancel := context.WithTimeout(h.life.Draining(), heartbeatTimeout)
 	defer cancel()
-	// An unverified member must not learn this process's position before it was probed. Its record of the earlier
-	// process is the evidence of a rollback. The list precedes the request, which depends on the probes.
-	var verified []*metadata.Broker
-	for _, other := range h.meta.Image().Brokers {
-		if other.NodeID != h.NodeID && h.guard.IsVerified(other.Member) {
-			verified = append(verified, other)
-		}
-	}
 	position, comparison := h.reportedPosition(), h.guard.BeginComparison()
 	request := &peerpb.BeatRequest{
 		NodeId: h.NodeID, SyncedLsn: position.LSN, RaftIndex: position.RaftIndex,
-		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.NeedsPositionReset(),
+		DiskFull: h.space.IsFull(h.NodeID), ResetExtent: h.guard.IsRollbackRegistered(),
 		LeaseMs: uint32(h.Static.Lease().Milliseconds()), Comparison: comparison.Request,
 		Unserved: encodeUnserved(h.unserved.Local()), Speed: h.lease.speeds.latest.Load(),
+		RollbackIndex: h.guard.RollbackIndex(),
 	}
 	var wg sync.WaitGroup
-	for _, other := range verified {
+	for _, other := range h.meta.Image().Brokers {
+		// An unverified member must not learn this process's position before it was probed. Its record of the earlier
+		// process is the evidence of a rollback.
+		if other.NodeID == h.NodeID || !h.guard.IsVerified(other.Member) {
+			continue
+		}
 		wg.Go(func() {
 			sent := time.Now()
 			response, err := h.Network.Beat(ctx, other.Member, request)
@@ -167,6 +164,7 @@ func (h *Heartbeater) SendHeartbeats() {
 				h.lease.speeds.roundTrips.Delete(other.NodeID)
 				return // the next round retries
 			}
+			h.positions.ForgetBefore(other.Directory, response.GetRollbackIndex())
 			h.positions.Observe(other.Directory,
 				controller.DurablePosition{LSN: response.GetSyncedLsn(), RaftIndex: response.GetRaftIndex()})
 			h.responses.Store(other.NodeID, time.Now())
@@ -223,6 +221,7 @@ func (h *Heartbeater) HandleHeartbeat(
 		own := h.reportedPosition()
 		response.SyncedLsn = own.LSN
 		response.RaftIndex = own.RaftIndex
+		response.RollbackIndex = h.guard.RollbackIndex()
 	}
 	known := h.meta.Image().Brokers[from.ID]
 	if known != nil && !known.Fenced && known.Directory == from.Directory && known.Peer != from.Address {
@@ -253,6 +252,7 @@ func (h *Heartbeater) recordPosition(
 	if r.GetResetExtent() {
 		h.positions.Reset(from.Directory, reported)
 	}
+	h.positions.ForgetBefore(from.Directory, r.GetRollbackIndex())
 	highest := h.positions.Observe(from.Directory, reported)
 	if reported != (controller.DurablePosition{}) || r.GetBrokerEpoch() != 0 {
 		return highest

@@ -989,20 +989,22 @@ func (x *JoinResponse) GetRefusal() string {
 
 // BeatRequest is the heartbeat that a node sends to the others.
 type BeatRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	BrokerEpoch   int64                  `protobuf:"varint,2,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
-	SyncedLsn     uint64                 `protobuf:"varint,3,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`          // highest fsynced LSN of its WAL
-	RaftIndex     uint64                 `protobuf:"varint,4,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // last index of its Raft log
-	Sequence      uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"`                             // increases with each heartbeat of one process
-	DiskFull      bool                   `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`             // its disk is too full for produce requests, so it should lead no partition
-	ResetExtent   bool                   `protobuf:"varint,7,opt,name=reset_extent,json=resetExtent,proto3" json:"reset_extent,omitempty"`    // it has handled a rollback, so synced_lsn and raft_index replace higher values
-	Stop          *Stop                  `protobuf:"bytes,8,opt,name=stop,proto3" json:"stop,omitempty"`                                      // set in the last heartbeat of a node that stops itself
-	LeaseMs       uint32                 `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // its chronik.lease.ms; 0 in a probe
-	DeletionHold  string                 `protobuf:"bytes,10,opt,name=deletion_hold,json=deletionHold,proto3" json:"deletion_hold,omitempty"` // in a probe: the reason of a hold on deletions that the sender has not committed yet
-	Comparison    *ComparisonRequest     `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"`                         // absent in a lease request
-	Unserved      *Unserved              `protobuf:"bytes,12,opt,name=unserved,proto3" json:"unserved,omitempty"`                             // absent in a probe and a lease request
-	Speed         *Speed                 `protobuf:"bytes,13,opt,name=speed,proto3" json:"speed,omitempty"`                                   // absent in a probe
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	NodeId       int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	BrokerEpoch  int64                  `protobuf:"varint,2,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
+	SyncedLsn    uint64                 `protobuf:"varint,3,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`          // highest fsynced LSN of its WAL
+	RaftIndex    uint64                 `protobuf:"varint,4,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // last index of its Raft log
+	Sequence     uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"`                             // increases with each heartbeat of one process
+	DiskFull     bool                   `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`             // its disk is too full for produce requests, so it should lead no partition
+	ResetExtent  bool                   `protobuf:"varint,7,opt,name=reset_extent,json=resetExtent,proto3" json:"reset_extent,omitempty"`    // it has handled a rollback, so synced_lsn and raft_index replace higher values
+	Stop         *Stop                  `protobuf:"bytes,8,opt,name=stop,proto3" json:"stop,omitempty"`                                      // set in the last heartbeat of a node that stops itself
+	LeaseMs      uint32                 `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // its chronik.lease.ms; 0 in a probe
+	DeletionHold string                 `protobuf:"bytes,10,opt,name=deletion_hold,json=deletionHold,proto3" json:"deletion_hold,omitempty"` // in a probe: the reason of a hold on deletions that the sender has not committed yet
+	Comparison   *ComparisonRequest     `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"`                         // absent in a lease request
+	Unserved     *Unserved              `protobuf:"bytes,12,opt,name=unserved,proto3" json:"unserved,omitempty"`                             // absent in a probe and a lease request
+	Speed        *Speed                 `protobuf:"bytes,13,opt,name=speed,proto3" json:"speed,omitempty"`                                   // absent in a probe
+	// The Raft index at which it has registered its latest rollback, or 0. A position with a lower index is obsolete.
+	RollbackIndex uint64 `protobuf:"varint,14,opt,name=rollback_index,json=rollbackIndex,proto3" json:"rollback_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1126,6 +1128,13 @@ func (x *BeatRequest) GetSpeed() *Speed {
 		return x.Speed
 	}
 	return nil
+}
+
+func (x *BeatRequest) GetRollbackIndex() uint64 {
+	if x != nil {
+		return x.RollbackIndex
+	}
+	return 0
 }
 
 // Speed is what a node has measured in the last two seconds.
@@ -1657,7 +1666,8 @@ type BeatResponse struct {
 	// sender.
 	SyncedLsn     uint64 `protobuf:"varint,15,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`
 	RaftIndex     uint64 `protobuf:"varint,16,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`
-	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"` // its current Raft term, which may have no entry; 0 from earlier releases
+	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"`                                        // its current Raft term, which may have no entry; 0 from earlier releases
+	RollbackIndex uint64 `protobuf:"varint,18,opt,name=rollback_index,json=rollbackIndex,proto3" json:"rollback_index,omitempty"` // of the responder, as in BeatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1807,6 +1817,13 @@ func (x *BeatResponse) GetRaftIndex() uint64 {
 func (x *BeatResponse) GetTerm() uint64 {
 	if x != nil {
 		return x.Term
+	}
+	return 0
+}
+
+func (x *BeatResponse) GetRollbackIndex() uint64 {
+	if x != nil {
+		return x.RollbackIndex
 	}
 	return 0
 }
@@ -3047,7 +3064,7 @@ const file_peer_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12%\n" +
 	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\x12\x18\n" +
-	"\arefusal\x18\x04 \x01(\tR\arefusal\"\xf7\x03\n" +
+	"\arefusal\x18\x04 \x01(\tR\arefusal\"\x9e\x04\n" +
 	"\vBeatRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12!\n" +
 	"\fbroker_epoch\x18\x02 \x01(\x03R\vbrokerEpoch\x12\x1d\n" +
@@ -3066,7 +3083,8 @@ const file_peer_proto_rawDesc = "" +
 	"comparison\x18\v \x01(\v2\".chronik.peer.v1.ComparisonRequestR\n" +
 	"comparison\x125\n" +
 	"\bunserved\x18\f \x01(\v2\x19.chronik.peer.v1.UnservedR\bunserved\x12,\n" +
-	"\x05speed\x18\r \x01(\v2\x16.chronik.peer.v1.SpeedR\x05speed\"\x8d\x02\n" +
+	"\x05speed\x18\r \x01(\v2\x16.chronik.peer.v1.SpeedR\x05speed\x12%\n" +
+	"\x0erollback_index\x18\x0e \x01(\x04R\rrollbackIndex\"\x8d\x02\n" +
 	"\x05Speed\x12,\n" +
 	"\x04disk\x18\x01 \x01(\v2\x18.chronik.peer.v1.LatencyR\x04disk\x12\x18\n" +
 	"\asuspect\x18\x02 \x01(\bR\asuspect\x12,\n" +
@@ -3106,7 +3124,7 @@ const file_peer_proto_rawDesc = "" +
 	"\x04Stop\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\tR\x04next\"\xb2\x04\n" +
+	"\x04next\x18\x03 \x01(\tR\x04next\"\xd9\x04\n" +
 	"\fBeatResponse\x12\x19\n" +
 	"\blease_ms\x18\x01 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x1f\n" +
@@ -3134,7 +3152,8 @@ const file_peer_proto_rawDesc = "" +
 	"synced_lsn\x18\x0f \x01(\x04R\tsyncedLsn\x12\x1d\n" +
 	"\n" +
 	"raft_index\x18\x10 \x01(\x04R\traftIndex\x12\x12\n" +
-	"\x04term\x18\x11 \x01(\x04R\x04term\"G\n" +
+	"\x04term\x18\x11 \x01(\x04R\x04term\x12%\n" +
+	"\x0erollback_index\x18\x12 \x01(\x04R\rrollbackIndex\"G\n" +
 	"\x0fTopicPartitions\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
 	"\n" +

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/vfs"
 )
@@ -38,11 +36,7 @@ func (in *incident) outdateWithOneWitness(restore bool) (partition string) {
 	in.node(2).Stop()
 	time.Sleep(5 * time.Second)
 	old := in.snapshot()
-	// A new producer ID could change the metadata, which would reveal the rollback by itself.
-	client := in.Client(kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	lost := &kgo.Record{Topic: "solo", Partition: int32(partition[0] - '0'), Value: []byte("lost")}
-	in.w.Must(client.ProduceSync(in.w.Context(), lost).FirstErr())
-	client.Close()
+	in.writeSolo(partition, 1)   // a change of the metadata would reveal the rollback by itself
 	time.Sleep(70 * time.Second) // for a checkpoint of node 3
 	in.crash()
 	if restore {
@@ -139,23 +133,7 @@ func TestRejoinBeforeLateWitnessIsNoRollback(t *testing.T) {
 // Node 2 reveals the rollback, and an operator accepts the loss. Node 3 knows only of the same rollback.
 func TestAcceptedRollbackIsNotReportedByLateWitness(t *testing.T) {
 	runIncident(t, func(in *incident) {
-		_, partition := in.outdateOnlyReplica()
-		client := in.Client(kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		old := in.snapshot()
-		for range 100 {
-			r := &kgo.Record{Topic: "solo", Partition: int32(partition[0] - '0'), Value: []byte("lost")}
-			in.w.Must(client.ProduceSync(in.w.Context(), r).FirstErr())
-		}
-		client.Close()
-		time.Sleep(70 * time.Second)
-		in.crashAndRestore(old[:1])
-		in.node(1).Start()
-		in.node(2).Start()
-		time.Sleep(30 * time.Second)
-		_, apply := in.plan(in.recoverLine())
-		in.typeIn(apply) // fails, because the replicated partitions wait for node 3
-		in.MustRun("produce solo new --partition " + partition)
-		in.restartNode1()
+		partition := in.acceptRollbackWithoutNode3()
 		in.node(3).Start()
 		time.Sleep(10 * time.Second)
 		in.checkNoRollback(partition)

@@ -2,13 +2,10 @@ package scenarios
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"chronik.dev/chronik/broker/storage/datadir"
 )
 
 // writeSolo writes records one by one, without a change of the metadata.
@@ -85,24 +82,4 @@ func TestAcceptedLossOfWALIsNotReportedByLateWitness(t *testing.T) {
 			})
 		})
 	}
-}
-
-// One failed read of the file must not erase the starts in it.
-func TestStartsSurviveFailedRead(t *testing.T) {
-	runIncident(t, func(in *incident) {
-		partition := in.serveWithoutWitness(true)
-		in.w.CutPower(in.node(1))
-		in.node(1).FailOpens(func(name string) error {
-			if strings.HasSuffix(name, datadir.MemberFile) {
-				return syscall.EIO
-			}
-			return nil
-		})
-		in.node(1).Start()
-		time.Sleep(15 * time.Second)
-		in.node(1).FailOpens(func(string) error { return nil })
-		in.restartNode1()
-		in.node(3).Start()
-		in.expectRollback(partition)
-	})
 }
