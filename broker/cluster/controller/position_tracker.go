@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // DurablePosition is how far the logs of a data directory are fsynced. It decreases only if the disk loses data or is
@@ -27,6 +28,8 @@ func (p DurablePosition) IsBehind(reported DurablePosition) bool {
 type PositionTracker struct {
 	mu      sync.Mutex
 	highest map[[16]byte]DurablePosition
+
+	isDecoded atomic.Bool
 }
 
 // Observe records a directory's position, and returns the highest position that the directory has ever reported.
@@ -70,8 +73,8 @@ func (t *PositionTracker) Reset(directory [16]byte, p DurablePosition) {
 	t.highest[directory] = p
 }
 
-// ForgetBefore drops the recorded position of a directory if it precedes a Raft index, at which its node has registered
-// a rollback. That also reaches a node which was absent during the Reset, or has lost it in a crash.
+// ForgetBefore drops the recorded position of a directory if it precedes the Raft index at which its node has
+// registered a rollback. This covers a witness that was absent during the Reset, or has lost it in a crash.
 func (t *PositionTracker) ForgetBefore(directory [16]byte, raftIndex uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,10 +102,14 @@ func (t *PositionTracker) Encode() []byte {
 	return b
 }
 
-// Decode merges positions that Encode returned into the tracker.
+// Decode merges positions that Encode returned into the tracker, unless it has done so before. A node reads its
+// checkpoint twice, and the second time must not bring back what has been reset or forgotten in between.
 func (t *PositionTracker) Decode(b []byte) error {
 	if len(b)%positionEntrySize != 0 {
 		return errors.New("the stored log positions of other nodes are truncated")
+	}
+	if t.isDecoded.Swap(true) {
+		return nil
 	}
 	for ; len(b) > 0; b = b[positionEntrySize:] {
 		t.Observe([16]byte(b), DurablePosition{

@@ -406,7 +406,7 @@ func (g *Directory) staleRaftError(stale *raftdump.StaleError) error {
 // MarkRollbackRegistered records that the metadata has a registration that reported the rollback.
 func (g *Directory) MarkRollbackRegistered() {
 	if g.MayLackRecords() {
-		g.recordRegistration(func() uint64 { return rollbackKnown })
+		g.recordRegistration(func() uint64 { return datadir.RollbackKnown })
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

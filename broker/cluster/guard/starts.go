@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"math"
 	"slices"
 	"sync"
 
@@ -16,37 +15,10 @@ import (
 // A position that another node remembers has a Raft index too, which tells the starts before it from those after it.
 // The WAL has been rolled back if it was shorter at the next start.
 
-const (
-	// maxStarts limits the starts in the file. A rollback before the oldest one may go unnoticed.
-	maxStarts = 64
-	// rollbackKnown is the LSN of a start that has registered a rollback. Earlier positions reveal nothing new.
-	rollbackKnown = math.MaxUint64
-)
-
-// startList has the recent starts, in the order of their Raft indexes.
-type startList []datadir.Registration
-
-// with returns the list after another start. A recovery may have lowered the Raft index, so that earlier starts can no
-// longer be told from later ones.
-func (l startList) with(start datadir.Registration) startList {
-	kept := slices.DeleteFunc(slices.Clone(l), func(s datadir.Registration) bool {
-		return s.RaftIndex >= start.RaftIndex || start.LSN == rollbackKnown
-	})
-	return append(kept[max(0, len(kept)+1-maxStarts):], start)
-}
-
-// findNext returns the first start after the position with a Raft index was reported.
-func (l startList) findNext(raftIndex uint64) (datadir.Registration, bool) {
-	if i := slices.IndexFunc(l, func(s datadir.Registration) bool { return s.RaftIndex > raftIndex }); i >= 0 {
-		return l[i], true
-	}
-	return datadir.Registration{}, false
-}
-
 // startHistory has the starts in memory and in the file. Directory.mu guards the lists.
 type startHistory struct {
 	writing      sync.Mutex // taken before Directory.mu
-	list, stored startList
+	list, stored datadir.Starts
 	hasFailed    bool // the latest write has failed; writing guards it
 }
 
@@ -74,7 +46,7 @@ func (g *Directory) recordRegistration(readLSN func() uint64) {
 		return
 	}
 	g.mu.Lock()
-	g.starts.list = g.starts.list.with(datadir.Registration{RaftIndex: uint64(brokers[g.NodeID].Epoch), LSN: readLSN()})
+	g.starts.list = g.starts.list.With(datadir.Registration{RaftIndex: uint64(brokers[g.NodeID].Epoch), LSN: readLSN()})
 	g.mu.Unlock()
 	g.storeStarts()
 }
@@ -102,17 +74,18 @@ func (g *Directory) storeStarts() {
 }
 
 // MayReport reports whether other nodes may learn a position that the caller has just read. With a Raft index from
-// before a recorded start, its LSN would later look like the sign of a rollback.
+// before a recorded start, its LSN would later look like the sign of a rollback. Until a rollback is registered, a new
+// Raft index would make the LSN that they remember look current.
 func (g *Directory) MayReport(p controller.DurablePosition) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	_, isEarly := slices.Concat(g.starts.list, g.starts.stored).findNext(p.RaftIndex)
-	return !isEarly
+	_, isEarly := slices.Concat(g.starts.list, g.starts.stored).FindNext(p.RaftIndex)
+	return !isEarly && (!g.MayLackRecords() || g.IsRollbackRegistered())
 }
 
 // compareWithNextStartLocked compares the position that another node remembers with the start that has followed it.
 func (g *Directory) compareWithNextStartLocked(r ProbeResult) {
-	if start, exists := g.starts.list.findNext(r.GetHighestRaftIndex()); exists {
+	if start, exists := g.starts.list.FindNext(r.GetHighestRaftIndex()); exists {
 		g.compareLSNsLocked(start.LSN, r.GetHighestLsn())
 	}
 }
@@ -121,7 +94,7 @@ func (g *Directory) compareWithNextStartLocked(r ProbeResult) {
 func (g *Directory) RollbackIndex() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if l := g.starts.list; len(l) > 0 && l[0].LSN == rollbackKnown {
+	if l := g.starts.list; len(l) > 0 && l[0].LSN == datadir.RollbackKnown {
 		return l[0].RaftIndex
 	}
 	return 0

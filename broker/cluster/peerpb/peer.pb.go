@@ -1667,7 +1667,7 @@ type BeatResponse struct {
 	SyncedLsn     uint64 `protobuf:"varint,15,opt,name=synced_lsn,json=syncedLsn,proto3" json:"synced_lsn,omitempty"`
 	RaftIndex     uint64 `protobuf:"varint,16,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`
 	Term          uint64 `protobuf:"varint,17,opt,name=term,proto3" json:"term,omitempty"`                                        // its current Raft term, which may have no entry; 0 from earlier releases
-	RollbackIndex uint64 `protobuf:"varint,18,opt,name=rollback_index,json=rollbackIndex,proto3" json:"rollback_index,omitempty"` // of the responder, as in BeatRequest
+	RollbackIndex uint64 `protobuf:"varint,18,opt,name=rollback_index,json=rollbackIndex,proto3" json:"rollback_index,omitempty"` // of the responder, as in BeatRequest; set under the same condition as synced_lsn
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -43,15 +43,8 @@ type Member struct {
 	// Addresses has the peer addresses of those nodes and of former ones, by node ID. Earlier releases do not write it.
 	Addresses map[int32]string `json:"addresses,omitempty"`
 	// RecoveryEpoch is the highest one that the node has known. A recovery after the loss of raft/ must exceed it.
-	RecoveryEpoch uint32         `json:"recoveryEpoch,omitempty"`
-	Starts        []Registration `json:"starts,omitempty"` // the recent ones, oldest first
-}
-
-// Registration is where the WAL ended when a process of the node registered. Another node reveals a rollback if it
-// remembers a higher LSN together with a lower Raft index.
-type Registration struct {
-	RaftIndex uint64 `json:"raftIndex"` // of the registration
-	LSN       uint64 `json:"lsn"`       // the highest possible one if the registration has reported a rollback
+	RecoveryEpoch uint32 `json:"recoveryEpoch,omitempty"`
+	Starts        Starts `json:"starts,omitempty"`
 }
 
 // OtherAddresses returns the known addresses of OtherNodes.

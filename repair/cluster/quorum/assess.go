@@ -8,6 +8,7 @@ import (
 	"chronik.dev/chronik/broker/archive"
 	"chronik.dev/chronik/broker/cluster/raftlog"
 	"chronik.dev/chronik/broker/metadata"
+	"chronik.dev/chronik/broker/storage/datadir"
 	"chronik.dev/chronik/internal/ident"
 	"chronik.dev/chronik/raftdump"
 )
@@ -251,7 +252,15 @@ func (a *Assessment) IsWALRolledBack(s *Survivor) bool {
 		return true
 	}
 	return s.LSN > 0 && slices.ContainsFunc(a.members, func(other *Survivor) bool {
-		return other != s && other.PeerLSNs[s.Directory] > s.LSN
+		// The WAL may have grown since the other node last heard of it.
+		end := s.LSN
+		next, hasStarted := s.Starts.FindNext(other.PeerIndexes[s.Directory])
+		if next.LSN == datadir.RollbackKnown {
+			return false
+		} else if hasStarted {
+			end = min(end, next.LSN)
+		}
+		return other != s && other.PeerLSNs[s.Directory] > end
 	})
 }
 

@@ -150,6 +150,7 @@ func (s *Survivor) collectPeers(fsys vfs.FS, dirID [16]byte) {
 	if _, err := datadir.ReadMarker(fsys, s.Path, datadir.MemberFile, &member); err == nil {
 		s.OtherNodes = member.OtherNodes
 		s.KnownEpoch = member.RecoveryEpoch
+		s.Starts = member.Starts
 	}
 	var positions controller.PositionTracker
 	checkpoint, _, err := logstate.LoadCheckpoint(fsys, s.Path, dirID)

@@ -249,6 +249,9 @@ func (d *decision) chooseTermAndIndex() {
 		for _, index := range s.PeerIndexes {
 			d.Index = max(d.Index, index)
 		}
+		for _, start := range s.Starts {
+			d.Index = max(d.Index, start.RaftIndex)
+		}
 		// A node takes a partition with an index after the recovery for a new one, which it never refills.
 		for _, r := range s.Partitions {
 			d.Index = max(d.Index, r.RaftIndex)

@@ -99,6 +99,8 @@ type Survivor struct {
 	// PeerLSNs is the same for the WAL. LSN is the end of this node's WAL, or 0 if that is unknown.
 	PeerLSNs map[string]uint64 `json:"peer_lsns,omitempty"`
 	LSN      uint64            `json:"lsn,omitempty"`
+	// Starts has the end of this node's WAL at its recent starts.
+	Starts datadir.Starts `json:"starts,omitempty"`
 	// ArchivedTopics are the topics that have history in the archive. A planner adds them to the best survivor.
 	ArchivedTopics []metadata.ArchivedTopic `json:"-"`
 	// Archived is the result of Assessment.CompareWithArchive, which a planner adds likewise.

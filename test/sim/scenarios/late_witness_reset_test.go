@@ -1,11 +1,16 @@
 package scenarios
 
 import (
+	"fmt"
+	"path"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 // writeSolo writes records one by one, without a change of the metadata.
@@ -53,6 +58,54 @@ func TestCrashOfWitnessAfterReset(t *testing.T) {
 				in.Run(in.recoverLine()).Output())
 		}
 		in.checkNoRollback(partition)
+	})
+}
+
+// Node 3 responds to heartbeats long before its recovery reads the checkpoint again.
+func TestSlowWitnessForgetsAcceptedRollback(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		partition := in.acceptRollbackWithoutNode3()
+		in.node(3).FailOpens(func(name string) error {
+			if strings.Contains(name, "/wal/") {
+				time.Sleep(500 * time.Millisecond)
+			}
+			return nil
+		})
+		in.node(3).Start()
+		time.Sleep(40 * time.Second)
+		in.checkNoRollback(partition)
+	})
+}
+
+func TestOfflineToolsCompareLateWitnessWithStarts(t *testing.T) {
+	t.Parallel()
+	for _, isAccepted := range []bool{false, true} {
+		t.Run(fmt.Sprint("accepted=", isAccepted), func(t *testing.T) {
+			runIncident(t, func(in *incident) {
+				if isAccepted {
+					in.acceptRollbackWithoutNode3()
+				} else {
+					in.serveWithoutWitness(true)
+				}
+				in.crash()
+				in.isOffline = true
+				text := in.typeIn(in.recoverLine()).Output()
+				if strings.Contains(text, "gone back in time") == isAccepted {
+					in.w.Fatalf("the plan must name the rollback unless it is accepted:\n%s", text)
+				}
+			})
+		})
+	}
+}
+
+func TestUnreadableStartsAreReported(t *testing.T) {
+	runIncident(t, func(in *incident) {
+		in.w.CutPower(in.node(1))
+		name := path.Join(in.node(1).DataDir(), datadir.MemberFile)
+		in.w.Must(vfs.WriteFile(in.node(1).Disk(), name, []byte("{")))
+		in.node(1).Start()
+		in.AwaitHealthy()
+		in.w.Must(checkContains(in.node(1).Log(), "the earlier starts of this node are unknown"))
 	})
 }
 
