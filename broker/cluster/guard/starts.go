@@ -2,10 +2,10 @@ package guard
 
 import (
 	"slices"
-	"sync"
 
 	"chronik.dev/chronik/broker/cluster/controller"
 	"chronik.dev/chronik/broker/storage/datadir"
+	"chronik.dev/chronik/internal/waitlock"
 )
 
 // A node that has been absent since this directory was restored may be the only witness of the rollback. The WAL grows
@@ -17,7 +17,7 @@ import (
 
 // startHistory has the starts in memory and in the file. Directory.mu guards the lists.
 type startHistory struct {
-	writing      sync.Mutex // taken before Directory.mu
+	writing      waitlock.Mutex // taken before Directory.mu
 	list, stored datadir.Starts
 	hasFailed    bool // the latest write has failed; writing guards it
 }
