@@ -100,8 +100,11 @@ type lease struct {
 	fencing        bool          // the controller has decided to fence the node, and grants it no more leases
 }
 
-// isUnheard reports whether the controller has had no heartbeat of the node in this broker epoch.
-func (l *lease) isUnheard() bool { return l.duration == 0 }
+// isUnheardLocked reports whether the controller has had no sign of life from a node in its broker epoch. Its own node
+// is running, although it sends itself no heartbeat before it has registered.
+func (c *Controller) isUnheardLocked(node int32) bool {
+	return c.leases[node].duration == 0 && node != c.opts.NodeID
+}
 
 // New starts a Controller. The caller must Close it.
 func New(o Options) *Controller {
@@ -278,12 +281,12 @@ func (c *Controller) findExpired(image *metadata.Image) (expired []registration,
 	// A node that has announced nothing yet presumably has this node's setting, or the default.
 	unannounced := max(minUnannouncedLease, c.opts.Lease)
 	hasUnheardNode := false
-	for _, l := range c.leases {
-		hasUnheardNode = hasUnheardNode || l.isUnheard()
+	for id := range c.leases {
+		hasUnheardNode = hasUnheardNode || c.isUnheardLocked(id)
 	}
 	for id, l := range c.leases {
 		duration := cmp.Or(l.duration, unannounced)
-		if hasUnheardNode && !l.isUnheard() {
+		if hasUnheardNode && !c.isUnheardLocked(id) {
 			// After a restart of the cluster, a node that is down must leave the ISR before one that is still starting.
 			// Otherwise the partitions would wait for it as their only witness.
 			duration = max(duration, minUnannouncedLease+2*checkInterval)
@@ -299,7 +302,7 @@ func (c *Controller) findExpired(image *metadata.Image) (expired []registration,
 			// The flag is set before the command is proposed, so that no lease is granted while the command is in
 			// flight.
 			l.fencing = true
-			if l.isUnheard() {
+			if c.isUnheardLocked(id) {
 				unheard = append(unheard, registration{id, l.epoch})
 			} else {
 				expired = append(expired, registration{id, l.epoch})

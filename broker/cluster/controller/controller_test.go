@@ -591,6 +591,24 @@ func TestOrderOfFencingInOneCheck(t *testing.T) {
 	})
 }
 
+// The node of the active controller is still starting, so it has announced no lease, like the node that is down.
+func TestOwnNodeIsFencedAfterUnheardNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		image := startCluster(t).state.Image()
+		c := &Controller{leases: map[int32]*lease{}, term: 1, lastCheck: time.Now()}
+		c.opts.NodeID, c.opts.IsLeader = nodes[0], func() (uint64, bool) { return 1, true }
+		c.syncLeasesLocked(image)
+		for _, l := range c.leases {
+			l.lastHeartbeat = time.Now().Add(-minUnannouncedLease - checkInterval)
+		}
+		expired, _ := c.findExpired(image)
+		isOwn := func(r registration) bool { return r.node == nodes[0] }
+		if len(expired) != len(nodes)-1 || slices.ContainsFunc(expired, isOwn) {
+			t.Errorf("the expired nodes are %v, want all except node %d", expired, nodes[0])
+		}
+	})
+}
+
 // TestOrderOfFencingAfterTimeout lets the first command fail, while two nodes wait to be fenced.
 func TestOrderOfFencingAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
