@@ -23,6 +23,7 @@ import (
 
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/cli"
+	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/host"
@@ -49,6 +50,7 @@ func TestMain(m *testing.M) {
 	machine.ReviseDisk = fixedDisk
 	testscript.Main(isolatedTests{m}, map[string]func(){
 		"chronik": func() {
+			output.OwnsProcess = true
 			os.Exit(cli.Run(context.Background(), machine, os.Args[1:], os.Stdin, os.Stdout,
 				os.Stderr))
 		},

@@ -191,7 +191,7 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 		}
 	}
 	closeOutput := c.openOutput(a, format)
-	failure := c.run(ctx, s.Address, opts, position)
+	failure := c.runUntilPipeCloses(ctx, s.Address, opts, position)
 	if err := closeOutput(); err != nil {
 		return err
 	}
