@@ -9,6 +9,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/broker/node"
 )
 
 // Authorization.
@@ -125,14 +126,7 @@ func (s *Server) aclRules() *acl.Rules {
 	if r := s.ruleCache.Load(); r != nil && r.cfg == cfg && r.list == list {
 		return r.rules
 	}
-	r := &cachedRules{cfg: cfg, list: list}
-	// A node does not start with ACLs and no such setting, but the first ACL may arrive while it runs.
-	if cfg.ACLsEnabled() || (list.Len() > 0 && cfg.IsAuthorizerUnset()) {
-		r.rules = &acl.Rules{List: list, SuperUsers: map[string]bool{}, AllowIfNoACL: cfg.AllowEveryoneIfNoACL()}
-		for _, user := range cfg.SuperUsers() {
-			r.rules.SuperUsers[user] = true
-		}
-	}
+	r := &cachedRules{cfg: cfg, list: list, rules: node.ACLRules(cfg, list)}
 	s.ruleCache.Store(r)
 	return r.rules
 }
