@@ -32,6 +32,7 @@ func (b *Broker) operationHandlers() map[string]operationHandler {
 		operation.CheckRoom:       typedOperation(b.checkRestoreRoom),
 		operation.RestoreStatus:   typedOperation(b.restoreStatus),
 		operation.FinishRestore:   typedOperation(b.finishRestore),
+		operation.CarryGroups:     typedOperation(b.carryGroups),
 		operation.ShareRecords:    typedOperation(b.shares.ListRecords),
 		operation.WatchedGroups:   typedOperation(b.listWatchedGroups),
 		operation.ForecastDisk:    typedOperation(b.forecastDisk),

@@ -58,16 +58,14 @@ func (b *Broker) restoreTopic(
 		result.Description = append(result.Description, "the topic had other defaults than this cluster has, and gets "+
 			"them as its own settings: "+restore.FormatSettings(inherited))
 	}
+	if result.Carry, err = b.planCarry(ctx, args, plan); err != nil {
+		return result, topicRestoreError(fmt.Errorf("cannot read the positions of groups: %w; --as without --groups "+
+			"restores only the records", err))
+	}
 	if args.Groups {
-		offsets, err := plan.GroupOffsets(ctx)
-		if err != nil {
-			return result, topicRestoreError(err)
-		}
-		for _, o := range offsets {
-			result.Offsets = append(result.Offsets, operation.GroupOffset{
-				Group: o.Group, Partition: o.Partition.Partition, Offset: o.Offset.Offset, Metadata: o.Offset.Metadata,
-			})
-		}
+		result.Offsets = slices.DeleteFunc(slices.Clone(result.Carry.Archived), func(o operation.GroupOffset) bool {
+			return o.Share
+		})
 	}
 	id := restoredTopicID(plan, args.ToDisks)
 	for _, t := range restoringTopics(image, args.Name) {
@@ -78,11 +76,15 @@ func (b *Broker) restoreTopic(
 		}
 		result.ID, result.Replicas = ident.Base64(t.ID), len(t.Partitions[0].Replicas)
 	}
-	if result.ID != "" {
-		return result, nil
+	var assignment [][]int32
+	if result.ID == "" {
+		if assignment, err = b.placeRestoredTopic(source, args.Name, &result); err != nil {
+			return result, err
+		}
 	}
-	assignment, err := b.placeRestoredTopic(source, args.Name, &result)
-	if err != nil || !apply {
+	// The hidden topic does not record the original's name, so the ACLs are added now. FinishRestore checks them again.
+	result.AddedACLs, err = b.protectCopy(ctx, args.Topic, args.Name, apply)
+	if err != nil || !apply || result.ID != "" {
 		return result, err
 	}
 	command := plan.CreateTopic(source, id, assignment, settings)

@@ -128,6 +128,7 @@ func (b *Broker) undeleteTopic(ctx context.Context, args operation.Reveal, apply
 		return operation.Revealed{}, node.Errorf(kerr.InvalidRequest, "topic %s is being restored, not deleted",
 			t.Hidden.Name)
 	}
+	args.Original = t.Hidden.Name
 	return b.revealTopic(ctx, t, args, apply)
 }
 
@@ -148,8 +149,8 @@ func (b *Broker) revealTopic(
 		command.Replace = &metapb.HideTopic{Id: replaced.ID[:], KeepMs: keepMs}
 		result.ReplacedID = ident.Base64(replaced.ID)
 	}
-	if !apply {
-		return result, nil
+	if result.AddedACLs, err = b.protectCopy(ctx, args.Original, args.Name, apply); err != nil || !apply {
+		return result, err
 	}
 	if _, err = b.meta.CommitAndReconcile(ctx, command); err == nil {
 		b.env.Logger.Info("topic revealed", "topic", args.Name, "id", args.ID, "replaced_id", result.ReplacedID)

@@ -94,7 +94,7 @@ type Options struct {
 
 	// UndeleteMs returns how long offsets are saved before they are deleted or reset. nil means that they are not.
 	UndeleteMs func() int64
-	// InTrash reports whether a topic was deleted and can come back with its ID, because it is in the trash or a
+	// InTrash reports whether a topic can appear with its ID, because it is in the trash, is being restored, or a
 	// mirror copies it again. nil means that there is no trash.
 	InTrash func(id [16]byte) bool
 	// KeepsOffsets reports whether the offsets of a topic must not expire, because it is mirrored or has just been

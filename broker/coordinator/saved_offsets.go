@@ -284,7 +284,7 @@ func (c *Coordinator) UndeleteOffsets(
 			reject(group.InconsistentProtocol)
 			return
 		}
-		result, offsets := c.planUndelete(name, e, v)
+		result, offsets := s.planUndelete(name, e, v)
 		if which.Topic != "" {
 			offsets = slices.DeleteFunc(offsets, func(o group.SavedOffset) bool { return o.Topic != which.Topic })
 			result.Offsets = slices.DeleteFunc(result.Offsets, func(o operation.SavedOffset) bool {
@@ -323,9 +323,10 @@ func (c *Coordinator) UndeleteOffsets(
 }
 
 // planUndelete compares a save with the group, which may be nil, and returns the offsets whose topics exist.
-func (c *Coordinator) planUndelete(
+func (s *groupShard) planUndelete(
 	name string, e *groupEntry, v *save,
 ) (result operation.SavedOffsets, offsets []group.SavedOffset) {
+	c := s.c
 	result = describeSave(name, v)
 	for _, o := range v.offsets() {
 		// The topic may have been undeleted under another name.
@@ -337,6 +338,8 @@ func (c *Coordinator) planUndelete(
 			if current := committedOffsets(e, []ident.PartitionName{o.PartitionName}); len(current) > 0 {
 				d.Current = &current[0].Offset.Offset
 			}
+		} else if id, _, exists := c.opts.TopicByName(o.Topic); exists {
+			d.Replaced = !s.reads(name, id)
 		}
 		result.Offsets = append(result.Offsets, d)
 	}

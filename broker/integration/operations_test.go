@@ -11,6 +11,7 @@ import (
 // The operations of the private API.
 var (
 	cancelRestore    = bindOperation[operation.HiddenTopics](operation.CancelRestore)
+	carryGroups      = bindOperation[operation.Carried](operation.CarryGroups)
 	checkArchive     = bindOperation[operation.CheckArchiveResult](operation.CheckArchive)
 	checkRestoreRoom = bindOperation[operation.Room](operation.CheckRoom)
 	finishRestore    = bindOperation[operation.Revealed](operation.FinishRestore)

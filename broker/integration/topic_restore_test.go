@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	. "chronik.dev/chronik/broker"
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/archive/restorer"
@@ -131,6 +133,50 @@ func testRestoreRepeatsCompaction(t *testing.T) {
 	expectRecords(t, b, "after", compacted)
 	mustRestore(t, b, operation.TopicRestore{Topic: "t", Name: "before", At: before})
 	expectRecords(t, b, "before", "0:alice=secret 1:alice 2:bob=1 3:carol=1 4:dave=1 5:carol=2 6:bob=2 7:bob=3")
+}
+
+// The positions of groups are durable before the topic is revealed, so they need nothing from the command afterwards.
+func TestCarriedGroupsSurvivePowerFailures(t *testing.T) {
+	simulate(t, testCarriedGroupsSurvivePowerFailures)
+}
+
+func testCarriedGroupsSurvivePowerFailures(t *testing.T) {
+	b := startRestoring(t, vfstest.NewMem(1), storetest.NewRemote())
+	write(t, b, singleLog(t, b, "t"), 0, "a=1", "b=2", "c=3")
+	plan := beginRestore(t, b, operation.TopicRestore{Topic: "t", Name: "t", Replace: true, At: newestPoint(t, b, "t")})
+	if failure := awaitFill(t, b, plan); failure != "" {
+		t.Fatalf("the restore failed to fill its topic: %s", failure)
+	}
+	plan.Carry.ID = plan.ID
+	// The second run stands for a repeated command, whose positions replace those of the first.
+	for _, offset := range []int64{2, 1} {
+		plan.Carry.Archived = []operation.GroupOffset{{Group: "billing", Offset: offset}}
+		testenv.Eventually(t, "all coordinators to store the positions", func() bool {
+			carried, err := carryGroups(t, b, plan.Carry, true)
+			return err == nil && len(carried.Coordinated) == carried.Partitions
+		})
+		b.PowerOff()
+		b.Start()
+	}
+	if _, err := finishRestore(t, b, operation.Reveal{ID: plan.ID, Name: "t", Replace: true}, true); err != nil {
+		t.Fatal(err)
+	}
+	b.PowerOff()
+	b.Start()
+
+	req := &kmsg.OffsetFetchRequest{
+		Version: 7, Group: "billing", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}},
+	}
+	var resp *kmsg.OffsetFetchResponse
+	testenv.Eventually(t, "the coordinator to load", func() bool {
+		responses := make(chan *kmsg.OffsetFetchResponse, 1)
+		b.Groups().OffsetFetch(req, func(r *kmsg.OffsetFetchResponse) { responses <- r })
+		resp = <-responses
+		return resp.ErrorCode == 0
+	})
+	if got := resp.Topics[0].Partitions[0].Offset; got != 1 {
+		t.Errorf("the first fetch after the restore returned the offset %d, want 1", got)
+	}
 }
 
 // A restore that does not fit is not begun, and one whose space goes to others gives way. The trash loses nothing.

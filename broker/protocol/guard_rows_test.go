@@ -428,7 +428,7 @@ func operationRows() (rows []aclRow) {
 			operation.RestoreTopic, operation.CheckRoom, operation.RestoreStatus, operation.FinishRestore,
 			operation.CancelRestore, operation.StartMirror, operation.VerifyMirror, operation.PromoteMirror,
 			operation.RevertMirror, operation.StopMirror, operation.ListDeletedRecords, operation.UndeleteRecords,
-			operation.DiscardHistory,
+			operation.DiscardHistory, operation.CarryGroups,
 		} {
 			add(name, apply, onCluster(acl.Alter))
 		}

@@ -73,12 +73,11 @@ var paths = []path{
 		carried: []kind{
 			clusterID, producerIDs, features, clusterSettings, nodeSettings, groupSettings, acls, users, quotas,
 			backup, link, mirroredTopics, topics, topicSettings, trash, savedOffsets, transactionalIDs,
-			classicGroups, consumerGroups,
+			classicGroups, consumerGroups, shareGroups,
 		},
 		lost: map[kind]string{
 			topicIDs:        "not restored: the topic ID",
-			shareGroups:     "the progress of share groups",
-			finishedRecords: "the progress of share groups",
+			finishedRecords: "what share groups have finished after their start offsets",
 		},
 	},
 	{

@@ -203,7 +203,7 @@ func (s *simulation) restoreInPlace(t *topic, _ arguments) {
 		g.forgetAfter(archived)
 		g.forgottenAt = time.Now() // the output of the group is not set back
 		if g.kind == "share" {
-			g.forgetAll() // the restore of a topic does not carry the state of share groups
+			g.forgetAll() // the restore of a topic carries only the start offsets of share groups
 		}
 	}
 	s.startClients()

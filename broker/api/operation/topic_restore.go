@@ -6,7 +6,7 @@ import (
 )
 
 // The names of the operations of `topic restore`, with their arguments and results. A restore creates a hidden topic,
-// whose replicas fill themselves. The client waits for that and then reveals the topic.
+// whose replicas fill themselves. The client waits for that, runs CarryGroups, and then reveals the topic.
 const (
 	RestoreTopic  = "restore-topic"  // TopicRestore, RestorePlan; it joins an equal restore that has not finished
 	CheckRoom     = "check-room"     // Needs, Room; every node responds for its own disk
@@ -38,6 +38,7 @@ type RestorePlan struct {
 	Description []string      `json:"description"`
 	Offsets     []GroupOffset `json:"offsets,omitempty"`     // only with TopicRestore.Groups
 	Ends        []int64       `json:"end_offsets,omitempty"` // by partition; only with TopicRestore.ToDisks
+	Carry       *Carry        `json:"carry,omitempty"`       // the arguments of CarryGroups, without the ID
 }
 
 // Needs is the size of the replicas that a restore places on each node.
@@ -56,6 +57,7 @@ type GroupOffset struct {
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"`
+	Share     bool   `json:"share,omitempty"` // Offset is the start offset of a share group
 }
 
 // FillProgress is one node's view of a hidden topic that is being restored.

@@ -121,11 +121,15 @@ type Reveal struct {
 	ID      string `json:"id"`
 	Name    string `json:"name"`
 	Replace bool   `json:"replace,omitempty"` // move the topic that has the name to the trash
+	// Original is the name under which the records were written, if that is another one. Its ACLs limit the readers.
+	Original string `json:"original,omitempty"`
 }
 
 // Revealed is the result of a Reveal.
 type Revealed struct {
 	ReplacedID string `json:"replaced_id,omitempty"` // the topic that goes to the trash
+	// AddedACLs describes the ACLs that keep the topic from gaining readers under another name.
+	AddedACLs []string `json:"added_acls,omitempty"`
 }
 
 // GroupSelection selects saved offsets of a group.
@@ -153,4 +157,6 @@ type SavedOffset struct {
 	Offset    int64  `json:"offset"`
 	Current   *int64 `json:"current"`           // nil if the group has no offset
 	Skipped   bool   `json:"skipped,omitempty"` // its topic has been deleted, so the offset does not come back
+	// Replaced means that another topic has the name now, in which the group has no offset either.
+	Replaced bool `json:"replaced,omitempty"`
 }

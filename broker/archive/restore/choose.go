@@ -186,13 +186,20 @@ func (p *Plan) noteDeletions(ctx context.Context) error {
 	return nil
 }
 
-// beforeDeletion returns the plan for the last point at which the only topic of p was not in the trash, or nil.
-func (p *Plan) beforeDeletion(ctx context.Context) (*Plan, error) {
+// LastVisible returns the plan for the last point at which clients could see the only topic of p, or nil.
+func (p *Plan) LastVisible(ctx context.Context) (*Plan, error) {
+	return p.lastVisibleUpTo(ctx, p.archive.Summary().Newest.Number)
+}
+
+// lastVisibleUpTo is LastVisible among the points up to a limit.
+func (p *Plan) lastVisibleUpTo(ctx context.Context, limit uint64) (*Plan, error) {
 	var last uint64
-	t := p.Topics[0]
-	err := eachMetadata(ctx, p.archive, p.Point, func(m *metapb.Snapshot, point uint64) bool {
-		if found := findTopic(m, t.Name); found != nil && found.Hidden == nil && [16]byte(found.Id) == t.ID {
-			last = point
+	var name string
+	err := eachMetadata(ctx, p.archive, limit, func(m *metapb.Snapshot, point uint64) bool {
+		for _, t := range m.Topics {
+			if t.Hidden == nil && [16]byte(t.Id) == p.Topics[0].ID {
+				last, name = point, t.Name
+			}
 		}
 		return last == 0
 	})
@@ -203,7 +210,18 @@ func (p *Plan) beforeDeletion(ctx context.Context) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newPlan(p.archive, s, metadata.RestoreSource{}, []string{t.Name})
+	return newPlan(p.archive, s, metadata.RestoreSource{}, []string{name})
+}
+
+// IsAbandoned reports whether the archive may have been continued without some of the plan's records.
+func (p *Plan) IsAbandoned() bool {
+	last := p.Point
+	if p.partitions[p.cutID()] != nil {
+		last++ // the partition of an offset also gets records of the next point
+	}
+	return slices.ContainsFunc(p.archive.Forks(), func(f archive.Fork) bool {
+		return f.First > p.Point && f.Restored < last
+	})
 }
 
 // chooseByOffset finds the point before the record that an offset names in the newest topic of that name, or in the one

@@ -165,7 +165,7 @@ func TestDeletedTopicHasItsLastRecord(t *testing.T) {
 	s.checkTopic("", "b", "0:first", "was purged before the next point")
 	for _, when := range []string{"2", "4", "2026-03-01T12:00:01.5Z"} {
 		plan := s.checkTopic(when, "a", "0:first 1:last", "topic a was deleted at 2026-03-01T12:00:01.000Z")
-		if got := formatOffsets(must(plan.GroupOffsets(t.Context()))); got != "app/a=1" {
+		if got := formatCommitted(t, plan); got != "app/a=1" {
 			t.Errorf("group offsets: %s", got)
 		}
 	}

@@ -76,8 +76,7 @@ func (p *Plan) describeOmissions() string {
 		return "not restored: the cluster ID, transactional IDs, group members, the saved offsets that undelete " +
 			"lists, and the link of a mirror"
 	}
-	return "not restored: the topic ID, and the progress of share groups, which start where their " +
-		"share.auto.offset.reset says"
+	return "not restored: the topic ID, and what share groups have finished after their start offsets"
 }
 
 // String returns the age as a line of a description.

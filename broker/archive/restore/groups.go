@@ -50,30 +50,37 @@ func encodeGroups(
 	return encodeLog(records, leaderEpoch, nowMs)
 }
 
-// GroupOffsets returns the offsets that groups had committed at the point, in the topics of the plan. None is past the
-// end of its partition.
-func (p *Plan) GroupOffsets(ctx context.Context) (all []coordlog.GroupOffset, err error) {
+// GroupOffsets returns the offsets that consumer groups had committed at the point in the topics of the plan, and the
+// start offsets of share groups. None is past the end of its partition.
+func (p *Plan) GroupOffsets(ctx context.Context) (offsets, shares []coordlog.GroupOffset, err error) {
 	// The deletion of a topic removes its offsets, so those of a topic in the trash come from an earlier point.
 	if len(p.Topics) == 1 && p.Topics[0].deletedMS != 0 {
-		if p, err = p.beforeDeletion(ctx); p == nil {
-			return nil, err
+		if p, err = p.lastVisibleUpTo(ctx, p.Point); p == nil {
+			return nil, nil, err
 		}
 	}
 	ids := p.internalPartitions(metadata.OffsetsTopic)
-	want, groups := map[ident.TopicPartition]archive.Range{}, make([]coordlog.Groups, len(ids))
+	groups, states := map[ident.TopicPartition]*coordlog.Groups{}, &coordlog.Shares{}
+	want := map[ident.TopicPartition]archive.Range{}
 	for _, id := range ids {
+		groups[id] = &coordlog.Groups{}
+	}
+	for _, id := range slices.Concat(ids, p.internalPartitions(metadata.ShareStateTopic)) {
 		want[id] = p.rangeOf(id)
 	}
 	decisions, err := p.readDecisions(ctx, want, func(b archive.Block) error {
-		return groups[b.ID.Partition].Apply(b.Batches)
+		if g := groups[b.ID]; g != nil {
+			return g.Apply(b.Batches)
+		}
+		return states.Apply(b.Batches)
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	for i, id := range ids {
-		all = append(all, p.restoredOffsets(&groups[i], decisions, id)...)
+	for _, id := range ids {
+		offsets = append(offsets, p.restoredOffsets(groups[id], decisions, id)...)
 	}
-	return all, nil
+	return offsets, p.shareStarts(states.States), nil
 }
 
 // restoredOffsets returns the offsets of one partition of __consumer_offsets that belong to the topics of the plan.

@@ -251,7 +251,7 @@ func TestTopicUnderANewID(t *testing.T) {
 	if producers := n.logs["credit"].Producers(); len(producers) != 1 || producers[0].ID < 1<<62 {
 		t.Errorf("a live producer could have the same ID: %+v", producers)
 	}
-	if got := formatOffsets(must(plan.GroupOffsets(t.Context()))); got != "app/in=1" {
+	if got := formatCommitted(t, plan); got != "app/in=1" {
 		t.Errorf("group offsets: %s", got)
 	}
 }
@@ -368,4 +368,14 @@ func TestContinuation(t *testing.T) {
 	}
 	_, n := s.restore("2", 0)
 	n.check(t, "a", "0:x 1:y")
+}
+
+// formatCommitted describes the offsets that consumer groups had at the point of a plan.
+func formatCommitted(t *testing.T, plan *Plan) string {
+	t.Helper()
+	offsets, _, err := plan.GroupOffsets(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return formatOffsets(offsets)
 }

@@ -1,8 +1,11 @@
 package restore
 
 import (
+	"chronik.dev/chronik/broker/coordinator/coordlog"
+	"chronik.dev/chronik/broker/coordinator/group"
 	"chronik.dev/chronik/broker/coordinator/share"
 	"chronik.dev/chronik/broker/storage/batch"
+	"chronik.dev/chronik/internal/ident"
 )
 
 // shareRecords returns the records of the share partitions that belong to the topics of the plan. No state reaches past
@@ -17,6 +20,19 @@ func (p *Plan) shareRecords(states share.States) (records []batch.Record) {
 		}
 	}
 	return records
+}
+
+// shareStarts returns the start offsets of the share partitions that belong to the topics of the plan.
+func (p *Plan) shareStarts(states share.States) (starts []coordlog.GroupOffset) {
+	for _, key := range states.SortedKeys() {
+		if part := p.partitions[key.TopicPartition]; part != nil && states[key].Start != share.Unset {
+			starts = append(starts, coordlog.GroupOffset{
+				Group: key.Group, Partition: ident.PartitionName{Topic: part.topic.Name, Partition: part.Index},
+				Offset: group.Offset{Offset: min(states[key].Start, part.End)},
+			})
+		}
+	}
+	return starts
 }
 
 // encodeLog returns the batches of a new log that has the given records, from offset 0.

@@ -94,7 +94,7 @@ func (c *Coordinators) Start(
 		InTrash: func(id [16]byte) bool {
 			image := meta.Image()
 			t := image.TopicsByID[id]
-			return (t != nil && t.InTrash()) || image.AwaitsCopy(id)
+			return (t != nil && t.Hidden != nil) || image.AwaitsCopy(id)
 		},
 		KeepsOffsets: c.deletions.KeepsOffsets, ExpiryTime: c.deletions.ExpiryTime,
 		RecordRetention: c.deletions.RecordRetention,

@@ -2,7 +2,6 @@ package topic
 
 import (
 	"cmp"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/api/operation"
@@ -21,6 +19,7 @@ import (
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/client/dataloss"
 	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/succession"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
@@ -51,6 +50,10 @@ before that offset. The default is the newest point that has the topic.
 If the name is in use, pass --as or --replace. --replace moves the present topic to the trash, and
 its groups must have no members. It is rejected if the trash cannot keep that topic.
 
+Under the topic's own name, groups of every type continue where they were, or at the restored end if
+they were after it. --groups sets them back to the point. With --as, they get positions only with
+--groups, and the copy gets ACLs if it would otherwise have more readers than the original.
+
 --to-disks also copies the records that only the archive has onto the disks, and ends tiered storage
 for the topic. With --replace, it is rejected if the present topic has records after the point.
 
@@ -80,7 +83,7 @@ cluster.`,
 	f.StringVar(&o.At, "at", "", "restore to `WHEN` instead of the newest point")
 	f.StringVar(&o.as, "as", "", "give the restored topic another `NAME`")
 	f.BoolVar(&o.Replace, "replace", false, "move the topic that has the name now to the trash")
-	f.BoolVar(&o.Groups, "groups", false, "also commit the offsets that groups had in the topic at the point")
+	f.BoolVar(&o.Groups, "groups", false, "set groups back to the positions that they had at the point")
 	f.StringVar(&o.From, "from", "", "read the archive at `URL`, which chronik.archive.sources must list")
 	f.IntVar(&o.AcceptLoss, "accept-loss", 0, "restore a partial point, where `N` partitions may lack records")
 	f.BoolVar(&o.ToDisks, "to-disks", false, "copy tiered and undeleted records onto the disks")
@@ -99,8 +102,9 @@ type restoreReport struct {
 	Topic string `json:"topic"`
 	As    string `json:"as"`
 	operation.RestorePlan
-	Applied bool        `json:"applied"`
-	Next    advice.Step `json:"next,omitzero"`
+	Groups  []operation.CarriedGroup `json:"groups,omitempty"`
+	Applied bool                     `json:"applied"`
+	Next    advice.Step              `json:"next,omitzero"`
 
 	withGroups bool
 }
@@ -122,25 +126,43 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 	if err != nil {
 		return err
 	}
+	if report.Groups, err = o.carryGroups(s, plan, false); err != nil {
+		return err
+	}
 	output.WriteLines(a.Err, outlook.Summary())
 	if !o.apply {
 		report.Next = o.applyCommand(s)
-		return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
+	} else if err := o.restore(a, s, &report); err != nil {
+		return err
 	}
+	report.Carry = nil
+	return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
+}
+
+// restore carries out the plan of a report, and updates the report.
+func (o *restoreOptions) restore(a *output.App, s *session.Session, report *restoreReport) error {
 	// Only the first plan compares the point with the time that was asked for, and only the second one may have read
 	// the blocks of the history.
-	description := slices.Clone(plan.Description)
+	description := report.Description
+	report.RestorePlan = operation.RestorePlan{}
+	plan := &report.RestorePlan
 	if err := o.request(a, s, true, plan); err != nil {
 		return err
 	}
 	added := slices.DeleteFunc(plan.Description, func(line string) bool { return slices.Contains(description, line) })
 	plan.Description = append(description, added...)
 	reveal := operation.Reveal{ID: plan.ID, Name: o.Name, Replace: o.Replace}
-	if err = o.awaitFill(a, s, reveal); err == nil {
+	err := o.awaitFill(a, s, reveal)
+	if err == nil {
 		_, err = o.checkReplacement(s, plan) // a consumer may have started, or a disk filled up, during the fill
 	}
 	if err == nil {
-		err = s.Operate("reveal topic "+o.Name, session.AnyNode, operation.FinishRestore, true, reveal, &plan.Revealed)
+		report.Groups, err = o.carryGroups(s, plan, true)
+	}
+	var revealed operation.Revealed
+	if err == nil {
+		reveal.Original = o.original()
+		err = s.Operate("reveal topic "+o.Name, session.AnyNode, operation.FinishRestore, true, reveal, &revealed)
 	}
 	if _, failed := errors.AsType[fillError](err); failed {
 		return err
@@ -148,10 +170,28 @@ func (o *restoreOptions) run(a *output.App, s *session.Session) error {
 		return fmt.Errorf("%w; the restored topic is still hidden, and this command continues: %s", err,
 			o.applyCommand(s))
 	}
-	if err := o.commitOffsets(s, plan); err != nil {
-		return fmt.Errorf("topic %s is restored, but not all offsets of its groups are: %w", o.Name, err)
+	plan.ReplacedID = revealed.ReplacedID
+	plan.AddedACLs = append(plan.AddedACLs, revealed.AddedACLs...)
+	return nil
+}
+
+// original returns the name of the archived topic if the restored one gets another.
+func (o *restoreOptions) original() string {
+	if o.Name == o.Topic {
+		return ""
 	}
-	return output.PrintDocument(a, "topic-restore", report, restoreReport.print)
+	return o.Topic
+}
+
+// carryGroups says where the groups continue in the restored topic, and with apply stores those positions.
+func (o *restoreOptions) carryGroups(
+	s *session.Session, plan *operation.RestorePlan, apply bool,
+) ([]operation.CarriedGroup, error) {
+	if len(plan.Carry.Starts) == 0 {
+		return nil, nil
+	}
+	plan.Carry.ID = plan.ID
+	return succession.CarryGroups(s, plan.Carry, apply)
 }
 
 // request gets the plan, and with apply begins the restore.
@@ -167,6 +207,9 @@ func (o *restoreOptions) request(a *output.App, s *session.Session, apply bool, 
 			o.Topic)
 	case errors.Is(err, kerr.ResourceNotFound):
 		return exit.Errorf(exit.NotFound, "%w; %s shows what can be restored", err, s.Quoted("archive status"))
+	case err == nil && plan.Carry == nil:
+		return exit.Errorf(exit.Version, "a node has an older release, whose restore keeps neither the positions of "+
+			"groups nor the ACLs of a copy; upgrade all nodes first, or use the command of that release")
 	}
 	return err
 }
@@ -315,52 +358,6 @@ func (o *restoreOptions) awaitFill(a *output.App, s *session.Session, topic oper
 	}
 }
 
-// commitOffsets commits the offsets of the groups for the restored topic. They have no leader epoch, because the topic
-// is a new one to its clients.
-func (o *restoreOptions) commitOffsets(s *session.Session, plan *operation.RestorePlan) error {
-	// The request names the topic ID itself, because the client has cached that of the replaced topic.
-	topic := kmsg.OffsetCommitRequestTopic{Topic: o.Name}
-	id, _ := base64.RawURLEncoding.DecodeString(plan.ID)
-	copy(topic.TopicID[:], id)
-	byGroup := map[string][]kmsg.OffsetCommitRequestTopicPartition{}
-	for _, offset := range plan.Offsets {
-		byGroup[offset.Group] = append(byGroup[offset.Group], kmsg.OffsetCommitRequestTopicPartition{
-			Partition: offset.Partition, Offset: offset.Offset, LeaderEpoch: -1, Metadata: &offset.Metadata,
-		})
-	}
-	var errs []error
-	for _, group := range groupsOf(plan) {
-		req := kmsg.NewPtrOffsetCommitRequest()
-		topic.Partitions = byGroup[group]
-		req.Group = group
-		req.Topics = []kmsg.OffsetCommitRequestTopic{topic}
-		s.RenewTimeout()
-		if err := s.RetryCoordinator(func() error { return fetchAndCommit(s, req) }); err != nil {
-			needs := append(session.Needs(acl.Group, acl.Read, group), session.Needs(acl.Topic, acl.Read, o.Name)...)
-			errs = append(errs, s.RequestError("commit the offsets of group "+group, err, needs...))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// fetchAndCommit sends a commit after a fetch, which waits until the coordinator knows the restored topic and has saved
-// the offsets of the replaced one.
-func fetchAndCommit(s *session.Session, req *kmsg.OffsetCommitRequest) error {
-	if _, err := s.Admin.FetchOffsets(s.Ctx, req.Group); err != nil {
-		return err
-	}
-	resp, err := req.RequestWith(s.Ctx, s.Client)
-	if err != nil {
-		return err
-	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
-		}
-	}
-	return err
-}
-
 func (o *restoreOptions) applyCommand(s *session.Session) advice.Step {
 	return s.Advice.Command("topic restore", o.Topic).
 		Flag("--at", o.At).
@@ -374,9 +371,9 @@ func (o *restoreOptions) applyCommand(s *session.Session) advice.Step {
 }
 
 func (r restoreReport) print(w io.Writer) error {
-	restored, moved, committed := "would be restored", "would move", "would get"
+	restored, moved := "would be restored", "would move"
 	if r.Applied {
-		restored, moved, committed = "restored", "moved", "got"
+		restored, moved = "restored", "moved"
 	}
 	if r.As != r.Topic {
 		restored += " as " + r.As
@@ -386,17 +383,17 @@ func (r restoreReport) print(w io.Writer) error {
 	if r.ReplacedID != "" {
 		lines = append(lines, fmt.Sprintf("the other topic %s (ID %s) %s to the trash", r.As, r.ReplacedID, moved))
 	}
-	switch groups := groupsOf(&r.RestorePlan); {
-	case len(groups) > 0:
-		lines = append(lines, fmt.Sprintf("%s %s the offsets of the point: %s", humanize.Count(len(groups), "group"),
-			committed, output.Shorten(strings.Join(groups, ", "))))
-	case r.withGroups:
+	archived := "the last offsets in the archive"
+	if r.withGroups {
+		archived = "the offsets of the point"
+	}
+	lines = slices.Concat(lines, succession.DescribeACLs(r.AddedACLs, r.Topic, r.As, r.Applied),
+		succession.DescribeGroups(r.Groups, r.Applied, archived))
+	switch {
+	case len(r.Groups) == 0 && r.withGroups:
 		lines = append(lines, "no group had offsets in the topic at the point")
-	case r.ReplacedID != "":
-		lines = append(lines, "without --groups, no group has offsets in the restored topic, so the groups of the "+
-			"replaced one start where their auto.offset.reset says")
-	default:
-		lines = append(lines, "without --groups, no group has offsets in the restored topic")
+	case len(r.Groups) == 0:
+		lines = append(lines, "no group has a position in the restored topic; --groups restores those of the point")
 	}
 	return cmp.Or(output.WriteLines(w, lines), output.WriteNext(w, r.Next))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -96,7 +97,24 @@ func (o *groupOptions) run(a *output.App, s *session.Session, name string) error
 		report.Next = s.Advice.Command("undelete group", name).
 			Flag("--id", report.ID).OptionalFlag("--topic", o.topic).Switch("--apply")
 	}
-	return output.PrintDocument(a, "undelete-group", report, groupReport.print)
+	if err := output.PrintDocument(a, "undelete-group", report, groupReport.print); err != nil || !o.apply {
+		return err
+	}
+	return report.checkReplaced(s)
+}
+
+// checkReplaced returns an error if the group is left without a position in a topic that has replaced one of its own.
+// Its consumers would apply their auto.offset.reset there.
+func (r groupReport) checkReplaced(s *session.Session) error {
+	i := slices.IndexFunc(r.Offsets, func(o operation.SavedOffset) bool { return o.Replaced })
+	if i < 0 {
+		return nil
+	}
+	topic := r.Offsets[i].Topic
+	reset := s.Advice.Command("group reset-offsets", r.Group).Flag("--topic", topic).Flag("--to", "beginning").
+		Switch("--create").OptionalFlag("--share", r.isShare)
+	return exit.Errorf(exit.Failed, "group %s has no position in topic %s, which has replaced the one of the saved "+
+		"offsets; before its consumers start, give it one with %s", advice.Escape(r.Group), topic, reset.Quoted())
 }
 
 // addStartOffsets sets the current offsets of a share group, which its group coordinator does not have.

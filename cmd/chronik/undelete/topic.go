@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/client/dataloss"
 	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/succession"
 	"chronik.dev/chronik/client/trashlist"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
@@ -38,7 +39,9 @@ func newTopicCommand(a *output.App) *cobra.Command {
 record is copied, so the time does not depend on the size. Retention then pauses for a day.
 
 If another topic has the name now, pass --as or --replace. --replace moves that topic to the trash,
-and its groups must have no members. It is rejected if the trash cannot keep that topic.`,
+and its groups must have no members. It is rejected if the trash cannot keep that topic. A
+group that has read only the other topic starts at the beginning. With --as, the topic gets ACLs if it
+would otherwise have more readers than under its own name.`,
 		Example: `  chronik undelete topic orders --apply
   chronik undelete topic orders --as orders-old --apply
   chronik undelete topic orders --replace --apply`,
@@ -57,21 +60,30 @@ and its groups must have no members. It is rejected if the trash cannot keep tha
 // topicReport is the output of `undelete topic`.
 type topicReport struct {
 	trashlist.DeletedTopic
-	As         string      `json:"as"`
-	ReplacedID string      `json:"replaced_topic_id,omitempty"`
-	Others     int         `json:"others"` // other topics of this name in the trash
-	Applied    bool        `json:"applied"`
-	Next       advice.Step `json:"next,omitzero"`
+	As         string                   `json:"as"`
+	ReplacedID string                   `json:"replaced_topic_id,omitempty"`
+	Others     int                      `json:"others"` // other topics of this name in the trash
+	AddedACLs  []string                 `json:"added_acls,omitempty"`
+	Groups     []operation.CarriedGroup `json:"groups,omitempty"`
+	Applied    bool                     `json:"applied"`
+	Next       advice.Step              `json:"next,omitzero"`
 
 	scope advice.Scope
 }
 
 func (o *topicOptions) run(a *output.App, s *session.Session, name string) error {
-	t, others, err := o.find(s, name)
+	trash, err := trashlist.Collect(s, operation.Listing{})
+	if err != nil {
+		return err
+	}
+	t, others, err := o.find(s, trash, name)
 	if err != nil {
 		return err
 	}
 	args := operation.Reveal{ID: t.ID, Name: cmp.Or(o.as, name), Replace: o.replace}
+	if args.Name != name {
+		args.Original = name
+	}
 	var result operation.Revealed
 	reveal := func(apply bool) error {
 		err := s.Operate("undelete topic "+name, session.AnyNode, operation.UndeleteTopic, apply, args, &result)
@@ -80,6 +92,8 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		} else if errors.Is(err, kerr.TopicAlreadyExists) {
 			return exit.Refusedf("another topic is named %s now; add --as NAME to keep both, "+
 				"or --replace to move that topic to the trash", name)
+		} else if errors.Is(err, kerr.InvalidRequest) && args.Original != "" {
+			return fmt.Errorf("%w; if a node has an older release, upgrade it before you use --as", err)
 		}
 		return err
 	}
@@ -97,6 +111,12 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 		output.WriteLines(a.Err, outlook.Summary())
 	}
 	report := topicReport{DeletedTopic: t, As: args.Name, Others: others, Applied: o.apply, scope: s.Advice}
+	held := selectNamed(trash, args.Name)
+	if result.ReplacedID != "" || (len(held) > 0 && held[len(held)-1].ID != t.ID) {
+		if report.Groups, err = o.carryGroups(s, t, args.Name); err != nil {
+			return err
+		}
+	}
 	if o.apply {
 		if args.Name != name {
 			if err := awaitMarkers(s, t); err != nil {
@@ -113,19 +133,15 @@ func (o *topicOptions) run(a *output.App, s *session.Session, name string) error
 	} else {
 		report.Next = o.applyCommand(t, others).In(s.Advice)
 	}
-	report.ReplacedID = result.ReplacedID
+	report.ReplacedID, report.AddedACLs = result.ReplacedID, result.AddedACLs
 	return output.PrintDocument(a, "undelete-topic", report, topicReport.print)
 }
 
 // find returns the topic that the command selects, and how many others of its name are in the trash.
-func (o *topicOptions) find(s *session.Session, name string) (t trashlist.DeletedTopic, others int, err error) {
-	all, err := trashlist.Collect(s, operation.Listing{})
-	if err != nil {
-		return t, 0, err
-	}
-	named := slices.DeleteFunc(all.Topics, func(t trashlist.DeletedTopic) bool {
-		return t.Restoring || t.Topic != name
-	})
+func (o *topicOptions) find(
+	s *session.Session, trash trashlist.Inventory, name string,
+) (t trashlist.DeletedTopic, others int, err error) {
+	named := selectNamed(trash, name)
 	for _, t := range slices.Backward(named) {
 		if o.id == "" || o.id == t.ID {
 			return t, len(named) - 1, nil
@@ -138,6 +154,25 @@ func (o *topicOptions) find(s *session.Session, name string) (t trashlist.Delete
 	return t, 0, exit.Errorf(exit.NotFound, "topic %s is not in the trash; %s lists what "+
 		"is, and %s looks for it in the archive; for records that were deleted from it, "+
 		"add --at with a time before the deletion", name, s.Quoted("undelete"), s.Quoted("topic restore", name))
+}
+
+// selectNamed returns the topics in the trash that had a name, in the order of their deletion.
+func selectNamed(trash trashlist.Inventory, name string) []trashlist.DeletedTopic {
+	return slices.DeleteFunc(slices.Clone(trash.Topics), func(t trashlist.DeletedTopic) bool {
+		return t.Restoring || t.Topic != name
+	})
+}
+
+// carryGroups gives the groups that have read another topic under a name a position in the one that takes it.
+func (o *topicOptions) carryGroups(
+	s *session.Session, t trashlist.DeletedTopic, name string,
+) ([]operation.CarriedGroup, error) {
+	carry := &operation.Carry{ID: t.ID, SourceID: t.ID, Name: name, Starts: slices.Repeat([]int64{-1}, t.Partitions)}
+	groups, err := succession.CarryGroups(s, carry, false) // this also finds the starts
+	if err != nil || !o.apply {
+		return groups, err
+	}
+	return succession.CarryGroups(s, carry, true)
 }
 
 func (o *topicOptions) applyCommand(t trashlist.DeletedTopic, others int) advice.Step {
@@ -193,6 +228,10 @@ func (r topicReport) print(w io.Writer) error {
 		humanize.Count(r.Partitions, "partition"), size, formatTime(r.Deleted))
 	if r.ReplacedID != "" {
 		text += fmt.Sprintf("the other topic %s (ID %s) %s to the trash\n", r.Topic, r.ReplacedID, moved)
+	}
+	for _, line := range slices.Concat(succession.DescribeACLs(r.AddedACLs, r.Topic, r.As, r.Applied),
+		succession.DescribeGroups(r.Groups, r.Applied, "")) {
+		text += line + "\n"
 	}
 	if r.Others > 0 {
 		text += fmt.Sprintf("the trash also has %s of this name, which %s lists and --id selects\n",
