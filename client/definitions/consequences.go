@@ -16,10 +16,11 @@ import (
 
 // Consequence is an effect of a plan on records or clients.
 type Consequence struct {
-	Kind string `json:"kind"`           // retention, keys, deletion or access
+	Kind string `json:"kind"`           // retention, keys, deletion, access, own-access or widening
 	Name string `json:"name,omitempty"` // a topic or a principal
 	Text string `json:"text"`
-	// IsHarmful means that records are deleted, keys move or a client loses access, or that this is unknown.
+	// IsHarmful means that records are deleted, keys move, access widens, or a connected client or the caller loses
+	// access, or that this is unknown.
 	IsHarmful bool `json:"harmful"`
 }
 

@@ -16,6 +16,7 @@ import (
 	"chronik.dev/chronik/client/quotatext"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/client/settings"
+	"chronik.dev/chronik/client/useraccess"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )
@@ -65,6 +66,8 @@ type Plan struct {
 	Conflicts    []string      `json:"conflicts"`
 	Consequences []Consequence `json:"consequences"`
 	Notes        []string      `json:"notes"`
+	// Access has every change of what a principal may do.
+	Access []*useraccess.Difference `json:"access"`
 	// Loss is what the changes of retention delete.
 	Loss *dataloss.RetentionReport `json:"loss,omitempty"`
 
@@ -91,6 +94,7 @@ func (p *Plan) HasDrift() bool { return len(p.Changes) > 0 || len(p.Conflicts) >
 func NewPlan(s *session.Session, wanted *Set, o Options) (*Plan, error) {
 	p := &Plan{
 		Changes: []*Change{}, Conflicts: []string{}, Consequences: []Consequence{}, Notes: []string{},
+		Access:  []*useraccess.Difference{},
 		Options: o, s: s, wanted: wanted, current: &cluster{s: s, wanted: wanted.topics},
 	}
 	for _, compare := range []func() error{p.compareCluster, p.compareTopics, p.compareACLs, p.compareQuotas} {

@@ -1,14 +1,10 @@
-// Package useraccess plans the removal of users' ACLs, so that no client gains access by it.
 package useraccess
 
 import (
-	"maps"
 	"slices"
-	"strconv"
 
 	"chronik.dev/chronik/broker/metadata/acl"
 	"chronik.dev/chronik/client/session"
-	"chronik.dev/chronik/client/settings"
 )
 
 // Removal is what happens to the ACLs of one user.
@@ -20,20 +16,6 @@ type Removal struct {
 	// Add has denials of the user that take the place of the last ACLs of resources. With
 	// allow.everyone.if.no.acl.found, those resources would otherwise be open to everyone.
 	Add []acl.Binding
-}
-
-// pattern is the set of resources to which a binding applies. The wildcard is the empty prefix.
-type pattern struct {
-	kind     acl.Resource
-	isPrefix bool
-	name     string
-}
-
-func patternOf(b acl.Binding) pattern {
-	if b.Pattern == acl.Literal && b.Name == acl.Wildcard {
-		return pattern{kind: b.Resource, isPrefix: true}
-	}
-	return pattern{b.Resource, b.Pattern == acl.Prefixed, b.Name}
 }
 
 type patternSet map[pattern]bool
@@ -48,20 +30,6 @@ func (set patternSet) covers(p pattern) bool {
 	return set[p]
 }
 
-// overlaps reports whether a pattern of the set has a resource in common with p.
-func (set patternSet) overlaps(p pattern) bool {
-	if set.covers(p) {
-		return true
-	}
-	own := patternSet{p: true}
-	for other := range set {
-		if own.covers(other) {
-			return true
-		}
-	}
-	return false
-}
-
 // PlanRemoval returns the removal for each of the principals that has ACLs. isOpenWithoutACL means that a node may
 // have allow.everyone.if.no.acl.found.
 func PlanRemoval(all []acl.Binding, principals []string, isOpenWithoutACL bool) map[string]*Removal {
@@ -69,17 +37,21 @@ func PlanRemoval(all []acl.Binding, principals []string, isOpenWithoutACL bool) 
 	for _, p := range principals {
 		isRemoved[p] = true
 	}
-	remaining, allowedToAll := patternSet{}, patternSet{}
-	var own []acl.Binding
+	remaining := patternSet{}
+	var own, ofEveryone []acl.Binding
 	for _, b := range all {
 		if isRemoved[b.Principal] {
 			own = append(own, b)
 			continue
 		}
 		remaining[patternOf(b)] = true
-		if b.Principal == acl.Everyone && b.Permission == acl.Allow {
-			allowedToAll[patternOf(b)] = true
+		if b.Principal == acl.Everyone {
+			ofEveryone = append(ofEveryone, b)
 		}
+	}
+	hasEffect := func(denial acl.Binding) bool {
+		removed := []acl.Binding{denial}
+		return len(Compare(Change{Existing: slices.Concat(ofEveryone, removed), Removed: removed}, nil, false)) > 0
 	}
 	// The denials come first, because one that stays also keeps its resources closed.
 	slices.SortStableFunc(own, func(a, b acl.Binding) int { return int(a.Permission) - int(b.Permission) })
@@ -90,7 +62,7 @@ func PlanRemoval(all []acl.Binding, principals []string, isOpenWithoutACL bool) 
 		}
 		r, p := plans[b.Principal], patternOf(b)
 		isLast := isOpenWithoutACL && !remaining.covers(p)
-		if b.Permission == acl.Deny && (isLast || allowedToAll.overlaps(p)) {
+		if b.Permission == acl.Deny && (isLast || hasEffect(b)) {
 			r.Keep = append(r.Keep, b)
 			remaining[p] = true
 			continue
@@ -103,21 +75,6 @@ func PlanRemoval(all []acl.Binding, principals []string, isOpenWithoutACL bool) 
 		}
 	}
 	return plans
-}
-
-// ReadNodeRules returns the super users of all nodes, as far as they reveal them. AllowIfNoACL is false only if every
-// node is known to lack allow.everyone.if.no.acl.found.
-func ReadNodeRules(s *session.Session) acl.Rules {
-	s.RenewTimeout()
-	_, brokers, err := s.ListBrokers()
-	all := acl.Rules{SuperUsers: map[string]bool{}, AllowIfNoACL: err != nil || len(brokers) == 0}
-	for _, b := range brokers {
-		entries, err := settings.Describe(s, settings.Target{Kind: settings.Broker, Name: strconv.Itoa(int(b.NodeID))})
-		rules, isKnown := settings.ParseACLRules(entries)
-		all.AllowIfNoACL = all.AllowIfNoACL || err != nil || !isKnown || rules.AllowIfNoACL
-		maps.Copy(all.SuperUsers, rules.SuperUsers)
-	}
-	return all
 }
 
 // Apply carries out removals. It adds the denials first, so that no resource is open in between.

@@ -45,7 +45,7 @@ quotas:
 		for writes, wasKilled := 1, true; wasKilled; writes++ {
 			prefix := fmt.Sprintf("t%d.", writes)
 			c.MustRun(fmt.Sprintf("topic create --partitions 1 %sgrown %[1]sold", prefix))
-			c.MustRun("acl allow billing read group:" + prefix + "old")
+			c.MustRun("acl allow --yes billing read group:" + prefix + "old")
 			before := c.MustRun("cluster export --prefix " + prefix)
 			command := world.Command{
 				Line:  fmt.Sprintf("cluster apply - --prune %s --apply --yes -b %s", prefix, c.Bootstrap()),

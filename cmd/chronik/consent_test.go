@@ -16,8 +16,6 @@ import (
 
 // withoutConsent has the commands that change something and take no consent, each with the reason why it needs none.
 var withoutConsent = map[string]string{
-	"acl allow":                 "it adds an ACL",
-	"acl deny":                  "it adds an ACL",
 	"archive keygen":            "it writes a new file",
 	"cluster add-node":          "it writes new files",
 	"cluster drain":             "a replica is removed only after the others have its records",

@@ -273,7 +273,7 @@ func TestTopSuggestsTheACLThatReadsSchemas(t *testing.T) {
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
 	createWithRecords(t, n.kafka, corpusTopic(fakeregistry.New()))
 	// With an ACL for another user, the topic is no longer open to everyone.
-	mustRunChronik(t, "acl allow registry read topic:_schemas -b "+n.kafka)
+	mustRunChronik(t, "acl allow registry read topic:_schemas --yes -b "+n.kafka)
 	s := onSilentTerminal(t, "top", "-b", n.kafka, "--screen", "topics")
 	t.Cleanup(func() {
 		_ = s.cmd.Process.Kill()

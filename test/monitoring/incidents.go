@@ -234,7 +234,9 @@ func requestDeniedTopic(ctx context.Context, c *cluster) error {
 		_, _ = req.RequestWith(ctx, c.client.Broker(2))
 	})
 	// Once a resource has an ACL, it is closed to all other principals.
-	return c.retry(func(ctx context.Context) error { return c.command(ctx, "acl allow owner read topic:private") })
+	return c.retry(func(ctx context.Context) error {
+		return c.command(ctx, "acl allow owner read topic:private --yes")
+	})
 }
 
 // blockAuditLog puts a directory in the place of node 1's audit log, and has the node handle changes.

@@ -28,6 +28,10 @@ type aclChangeOptions struct {
 	dryRun, yes bool
 }
 
+const ownLossHelp = `If you would lose access yourself, the command asks for confirmation; without a terminal, pass --yes.
+
+`
+
 // newACLAddCommand returns `acl allow` or `acl deny`, depending on permission.
 func newACLAddCommand(a *output.App, permission acl.Permission) *cobra.Command {
 	o := &aclChangeOptions{}
@@ -36,7 +40,7 @@ func newACLAddCommand(a *output.App, permission acl.Permission) *cobra.Command {
 		Short: "Add ACLs that allow operations",
 		Long: `Allow a principal to perform operations on resources. Existing ACLs are kept.
 
-` + aclArgumentsHelp + `
+` + ownLossHelp + aclArgumentsHelp + `
 
 --producer and --consumer are shorthands for the operations that most clients need.`,
 		Example: `  chronik acl allow alice read 'topic:pay*' group:billing
@@ -49,7 +53,7 @@ func newACLAddCommand(a *output.App, permission acl.Permission) *cobra.Command {
 	if permission == acl.Deny {
 		cmd.Use, cmd.Short = strings.Replace(cmd.Use, "allow", "deny", 1), "Add ACLs that deny operations"
 		cmd.Long = "Deny a principal operations on resources. A deny ACL takes precedence over every allow ACL. Use " +
-			"'chronik acl remove' to remove it.\n\n" + aclArgumentsHelp
+			"'chronik acl remove' to remove it.\n\n" + ownLossHelp + aclArgumentsHelp
 		cmd.Example = `  chronik acl deny bob write topic:orders
   chronik acl deny '*' delete 'topic:*' --host 10.0.0.7`
 	} else {
@@ -59,7 +63,7 @@ func newACLAddCommand(a *output.App, permission acl.Permission) *cobra.Command {
 	}
 	f.StringVar(&o.host, "host", acl.Wildcard,
 		"apply only to clients at this IP `ADDRESS` or in this CIDR range; * matches any address")
-	usage.DryRunFlag(cmd, &o.dryRun)
+	usage.ConfirmFlags(cmd, &o.yes, &o.dryRun)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.add(a, cmd, permission, args) }
 	return o.Declare(a, cmd, usage.ChangesCluster)
 }
@@ -83,11 +87,18 @@ func (o *aclChangeOptions) add(a *output.App, cmd *cobra.Command, permission acl
 			a.Warn(warning)
 		}
 	}
-	if o.dryRun {
-		// This fails if the cluster has no authorizer.
-		if _, err := session.DescribeACLs(s); err != nil {
+	existing, listErr := session.DescribeACLs(s)
+	// If the cluster rejects the listing, its response to the change says better what is missing.
+	isRejected := errors.Is(listErr, session.ErrNoAuthorizer) || exit.Code(listErr) == exit.Denied
+	if listErr != nil && (o.dryRun || !isRejected) {
+		return listErr
+	}
+	if listErr == nil {
+		if err := o.confirmAddition(a, s, useraccess.Change{Existing: existing, Added: all}); err != nil {
 			return err
 		}
+	}
+	if o.dryRun {
 		return printACLs(a, "acl-"+cmd.Name(), all, "dry run: ", "")
 	}
 	results, err := session.CreateACLs(s, all)
@@ -110,19 +121,32 @@ func (o *aclChangeOptions) add(a *output.App, cmd *cobra.Command, permission acl
 	if len(created) > 0 {
 		err = printACLs(a, "acl-"+cmd.Name(), created, "", "")
 	}
+	if len(created) > 0 && listErr != nil {
+		a.Warn("it is unknown who has lost access, because the cluster has not listed its ACLs")
+	}
 	if permission == acl.Allow && err == nil {
-		warnAboutDenyACLs(s, a.Err, created)
+		warnAboutDenyACLs(s, a.Err, existing, created)
 	}
 	return errors.Join(append(failures, err)...)
 }
 
-// warnAboutDenyACLs prints the deny ACLs that override the allow ACLs that were just created, because the new ACLs
-// would otherwise seem to have no effect. It prints nothing if the user may not list ACLs.
-func warnAboutDenyACLs(s *session.Session, w io.Writer, created []acl.Binding) {
-	all, err := session.DescribeACLs(s)
-	if err != nil {
-		return
+// confirmAddition prints the losses of access that new ACLs do not state themselves, and asks for consent if the caller
+// loses access.
+func (o *aclChangeOptions) confirmAddition(a *output.App, s *session.Session, c useraccess.Change) error {
+	review := useraccess.ReviewChange(s, c)
+	for _, summary := range useraccess.Summarize(review.Select(useraccess.Closed)) {
+		a.Warn("the first ACL of a resource closes it to all other requests: " + summary.Text)
 	}
+	if len(review.OwnLosses) == 0 {
+		return nil
+	}
+	defer s.RenewTimeout() // the prompt may take any time
+	return a.ConfirmChange(o.yes || o.dryRun, review.DescribeOwnLosses())
+}
+
+// warnAboutDenyACLs prints the deny ACLs that override the allow ACLs that were just created, because the new ACLs
+// would otherwise seem to have no effect.
+func warnAboutDenyACLs(s *session.Session, w io.Writer, all, created []acl.Binding) {
 	overriding := slices.DeleteFunc(all, func(d acl.Binding) bool {
 		return d.Permission != acl.Deny || !slices.ContainsFunc(created, func(b acl.Binding) bool {
 			wanted := acltext.Selection{
@@ -143,8 +167,8 @@ func newACLRemoveCommand(a *output.App) *cobra.Command {
 		Use:   "remove [PRINCIPAL] [OPERATION...] [RESOURCE...]",
 		Short: "Remove allow and deny ACLs",
 		Long: `Remove the allow and deny ACLs that match the arguments exactly. An argument that is omitted
-matches every ACL. The command shows the ACLs and asks for confirmation first; without a terminal,
-pass --yes.
+matches every ACL. The command shows the ACLs, who gains access without them and what you lose
+yourself. It then asks for confirmation; without a terminal, pass --yes.
 
 ` + aclArgumentsHelp,
 		Example: `  chronik acl remove alice read 'topic:pay*'
@@ -210,7 +234,11 @@ func (o *aclChangeOptions) remove(a *output.App, cmd *cobra.Command, args []stri
 		return exit.Errorf(exit.NotFound,
 			"no ACL matches these arguments exactly; %s lists all ACLs", s.Quoted("acl list"))
 	}
-	warnAboutWidening(a, s, useraccess.FindWidening(existing, all))
+	review := useraccess.ReviewChange(s, useraccess.Change{Existing: existing, Removed: all})
+	warnAboutWidening(a, review)
+	if len(review.OwnLosses) > 0 {
+		a.Warn(review.DescribeOwnLosses())
+	}
 	if o.dryRun {
 		return printACLs(a, "acl-remove", all, "dry run: would remove: ", "")
 	}
@@ -225,19 +253,9 @@ func (o *aclChangeOptions) remove(a *output.App, cmd *cobra.Command, args []stri
 	return printACLs(a, "acl-remove", all, "removed: ", "")
 }
 
-// warnAboutWidening prints the ACLs whose removal can give a client more access.
-func warnAboutWidening(a *output.App, s *session.Session, w useraccess.Widening) {
-	const prefix = "this can widen access, because "
-	for _, line := range acltext.Sentences(w.Overriding) {
-		a.Warn(prefix + "an allow ACL applies without this one: " + line)
-	}
-	if len(w.Last) == 0 {
-		return
-	}
-	isOpen := useraccess.ReadNodeRules(s).AllowIfNoACL
-	s.RenewTimeout()
-	if isOpen {
-		a.Warn(prefix + "a resource without ACLs is open to everyone if allow.everyone.if.no.acl.found is set, and " +
-			"these are the last ones: " + humanize.FirstFew(acltext.Sentences(w.Last), 5))
+// warnAboutWidening prints the access that principals gain although no new ACL grants it.
+func warnAboutWidening(a *output.App, r *useraccess.Review) {
+	for _, d := range r.Select(useraccess.Widened) {
+		a.Warn("this can widen access: " + d.String())
 	}
 }

@@ -18,7 +18,7 @@ func TestACLWithAddressRange(t *testing.T) {
 			"allow.everyone.if.no.acl.found=true")
 		produce := world.Command{Line: "produce orders --bootstrap " + c.Bootstrap(), Stdin: "x\n"}
 		c.MustRun("topic create orders")
-		c.MustRun("acl deny ANONYMOUS write topic:orders --host 127.1.0.0/16")
+		c.MustRun("acl deny ANONYMOUS write topic:orders --host 127.1.0.0/16 --yes")
 		allowed := c.Run("acl allow ANONYMOUS write topic:orders --host 127.0.0.0/8")
 		w.Must(checkContains(allowed.Output(), "a deny ACL takes precedence", "127.1.0.0/16"))
 		if w.Exec(produce).Code == 0 {

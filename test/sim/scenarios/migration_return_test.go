@@ -51,7 +51,7 @@ func TestMigrationRevertsAfterOwnLoss(t *testing.T) {
 func TestMigrationChecksRevertBeforeWritesEnd(t *testing.T) {
 	migrate(t, 1, func(m *migration) {
 		m.there.take("billing", "orders", 10)
-		m.there.MustRun("acl allow ANONYMOUS describe group:billing")
+		m.there.MustRun("acl allow ANONYMOUS describe group:billing --yes")
 		m.link("")
 		m.promote("--write-back 1h")
 		m.here.take("billing", "orders", 50)
