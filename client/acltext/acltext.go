@@ -6,7 +6,7 @@
 // Selection.Matches interpret it. Sentences formats bindings for humans, and Entry for programs.
 //
 // Resource.String and FormatPrincipal return text that parses to the same value. The package never creates a binding
-// that Kafka would ignore.
+// that Kafka would ignore, or one whose name is evidently a list or a slip.
 package acltext
 
 import (
@@ -221,15 +221,18 @@ func (s *Selection) Bindings(roles Roles, permission acl.Permission, host string
 		return nil, errors.New("--producer and --consumer need a topic; add topic:NAME")
 	case roles.Consumer && !has(acl.Group):
 		return nil, errors.New("--consumer also needs a group; add group:NAME, or group:* for all groups")
-	case permission == acl.Deny && s.Principal != acl.Everyone && strings.HasSuffix(s.Principal, "*"):
-		return nil, fmt.Errorf("%q would deny only a user of exactly that name, because a principal has no prefixes; "+
-			"name each user, or * for all users", FormatPrincipal(s.Principal))
+	}
+	if err := CheckUser(strings.TrimPrefix(s.Principal, "User:")); err != nil {
+		return nil, err
 	}
 	if err := acl.CheckHost(host); err != nil {
 		return nil, err
 	}
 	host = JavaHost(host)
 	for _, r := range s.Resources {
+		if err := r.Check(); err != nil {
+			return nil, err
+		}
 		operations := slices.Concat(roles.operationsFor(r.Kind), s.Operations)
 		if len(operations) == 0 {
 			return nil, fmt.Errorf("the --producer or --consumer shorthand does not cover %s; grant an operation on "+
@@ -243,9 +246,6 @@ func (s *Selection) Bindings(roles Roles, permission acl.Permission, host string
 			b := acl.Binding{
 				Resource: r.Kind, Pattern: r.Pattern, Name: r.Name, Principal: s.Principal, Host: host, Operation: o,
 				Permission: permission,
-			}
-			if err := b.CheckName(); err != nil {
-				return nil, err
 			}
 			if !slices.Contains(all, b) {
 				all = append(all, b)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -43,19 +44,27 @@ const (
 
 // Limits of one request. Apache Kafka rejects a request that writes more than 10,000 metadata records.
 const (
-	maxChanges    = 200
-	maxPartitions = 4000
+	maxChanges = 200
+	maxRecords = 4000
 )
+
+// countRecords estimates the metadata records that a change writes, beyond the one that each change has.
+func (p *Plan) countRecords(c *Change) int {
+	records := len(c.alter.Set) + len(c.alter.Unset)
+	if c.topic != nil {
+		// While the default is unknown, a topic that relies on it gets a request of its own.
+		records += cmp.Or(c.topic.partitions, p.defaultPartitions, maxRecords)
+	}
+	return records
+}
 
 // eachBatch calls send with the changes for each request, until it returns false.
 func (p *Plan) eachBatch(send func([]*Change) bool) {
 	for rest := p.Changes; len(rest) > 0; {
-		n, partitions := 0, 0
+		n, records := 0, 0
 		for ; n < min(len(rest), maxChanges) && rest[n].phase == rest[0].phase; n++ {
-			if rest[n].topic != nil {
-				partitions += rest[n].topic.partitions
-			}
-			if n > 0 && partitions > maxPartitions {
+			records += p.countRecords(rest[n])
+			if n > 0 && records > maxRecords {
 				break
 			}
 		}
@@ -76,7 +85,12 @@ func (p *Plan) validate() error {
 		if err != nil {
 			errs = append(errs, p.explain(batch[0], err))
 		}
+		hidden := p.findHiddenTopics(batch, results)
 		for i, failure := range results {
+			if c := batch[i]; hidden[c.Name] != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", c.Source, hidden[c.Name]))
+				continue
+			}
 			isDenied := errors.Is(failure, kerr.TopicAuthorizationFailed) ||
 				errors.Is(failure, kerr.ClusterAuthorizationFailed)
 			if isDenied && !p.WillApply {
@@ -92,6 +106,41 @@ func (p *Plan) validate() error {
 			humanize.Count(unchecked, "change")))
 	}
 	return joinFirst(errs)
+}
+
+// findHiddenTopics returns an error for each topic that seems to be new only because the user may not describe it. A
+// topic whose creation the cluster has validated is known to be new.
+func (p *Plan) findHiddenTopics(batch []*Change, results []error) map[string]error {
+	var names []string
+	for i, failure := range results {
+		isInDoubt := errors.Is(failure, kerr.TopicAlreadyExists) ||
+			(errors.Is(failure, kerr.TopicAuthorizationFailed) && !p.WillApply)
+		if batch[i].phase == createTopics && isInDoubt {
+			names = append(names, batch[i].Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrMetadataRequest()
+	for _, name := range names {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(p.s.Ctx, p.s.Client)
+	hidden := map[string]error{}
+	for _, name := range names {
+		failure := err
+		if err == nil && slices.ContainsFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool {
+			return t.Topic != nil && *t.Topic == name && t.ErrorCode == kerr.TopicAuthorizationFailed.Code
+		}) {
+			failure = kerr.TopicAuthorizationFailed
+		}
+		if failure != nil {
+			hidden[name] = p.s.RequestError("compare topic "+name, failure,
+				session.Needs(acl.Topic, acl.Describe, name)...)
+		}
+	}
+	return hidden
 }
 
 // Apply makes the changes, and records the result in each. It stops after the first request in which one fails, because
@@ -241,6 +290,9 @@ func (p *Plan) sendTopics(batch []*Change, validateOnly bool) ([]error, error) {
 	results := map[string]error{}
 	for _, r := range resp.Topics {
 		results[r.Topic] = session.ResponseError(r.ErrorCode, r.ErrorMessage)
+		if t := p.wanted.topics[r.Topic]; t != nil && t.partitions == 0 && r.NumPartitions > 0 {
+			p.defaultPartitions = int(r.NumPartitions)
+		}
 	}
 	return matchResults(batch, results), nil
 }

@@ -6,6 +6,7 @@
 package definitions
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,6 +36,7 @@ type Set struct {
 	topics  map[string]*topic
 	acls    map[acl.Binding]place
 	quotas  map[string]*quota // by entityKey
+	keep    exemptions
 }
 
 // place is a line of a file. It is zero for what was read from a cluster.
@@ -79,8 +81,11 @@ func (p Prefixes) coverName(name string) bool {
 
 // coverACL goes by the resource, and not by the principal, because the owner of a topic decides who may use it.
 func (p Prefixes) coverACL(b acl.Binding) bool {
-	isNamed := b.Resource == acl.Topic || b.Resource == acl.Group || b.Resource == acl.TransactionalID
-	return isNamed && p.coverName(b.Name)
+	return isPrunable(b.Resource) && p.coverName(b.Name)
+}
+
+func isPrunable(kind acl.Resource) bool {
+	return kind == acl.Topic || kind == acl.Group || kind == acl.TransactionalID
 }
 
 // coverQuota goes by the user, or by the client ID if the entity has no user.
@@ -92,8 +97,8 @@ func resourceOf(b acl.Binding) acltext.Resource {
 	return acltext.Resource{Kind: b.Resource, Pattern: b.Pattern, Name: b.Name}
 }
 
-// canonicalACL returns a binding of a cluster as it is read back from a file. It fails for one that `acl allow` and
-// `acl deny` would not create.
+// canonicalACL returns a binding of a cluster as it is read back from a file. It fails for one that a file cannot
+// have.
 func canonicalACL(b acl.Binding) (acl.Binding, error) {
 	words := []string{
 		acltext.FormatPrincipal(b.Principal), acltext.FormatOperation(b.Operation), resourceOf(b).String(),
@@ -102,12 +107,36 @@ func canonicalACL(b acl.Binding) (acl.Binding, error) {
 	if err != nil {
 		return b, err
 	}
-	parsed, err := selection.Bindings(acltext.Roles{}, b.Permission, b.Host)
+	parsed, err := expandACL(selection, acltext.Roles{}, b.Permission, b.Host)
 	b.Host = acltext.JavaHost(b.Host)
 	if err == nil && !slices.Equal(parsed, []acl.Binding{b}) {
 		err = fmt.Errorf("%q would be read as another ACL", words)
 	}
 	return b, err
+}
+
+// expandACL returns the bindings of an entry. The reader and the export share it, so that every export can be read.
+func expandACL(s acltext.Selection, roles acltext.Roles, p acl.Permission, host string) ([]acl.Binding, error) {
+	all, err := s.Bindings(roles, p, host)
+	for _, b := range all {
+		if reason := b.RejectionReason(); reason != "" {
+			return nil, errors.New(reason)
+		}
+	}
+	return all, err
+}
+
+// parseEntity returns the entity of a quota. The reader and the export share it.
+func parseEntity(words []string) (kadm.ClientQuotaEntity, error) {
+	entity, rest, err := quotatext.ParseEntity(words)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(rest) > 0 || len(entity) == 0:
+		return nil, errors.New("entity must be user:NAME, client:ID, address:IP, users, clients or addresses, or a " +
+			"list of a user and a client")
+	}
+	return entity, quotatext.CheckEntity(entity)
 }
 
 func describeACL(b acl.Binding) string { return acltext.Sentences([]acl.Binding{b})[0] }

@@ -10,6 +10,7 @@ import (
 
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/client/quotatext"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/client/settings"
@@ -201,6 +202,16 @@ func (c *cluster) loadACLs(selects func(acl.Binding) bool) (err error) {
 	return nil
 }
 
+// isWritable reports whether a rate is read back from a file as it is.
+func isWritable(e kadm.ClientQuotaEntity, key string, rate float64) bool {
+	_, unit, err := quotatext.LookupKey(key, e)
+	if err != nil {
+		return false
+	}
+	parsed, err := kafkatext.ParseRate(quotatext.FormatRate(key, rate), unit)
+	return err == nil && parsed == rate
+}
+
 func (c *cluster) loadQuotas(selects func(kadm.ClientQuotaEntity) bool) error {
 	c.s.RenewTimeout()
 	described, err := session.DescribeQuotas(c.s)
@@ -216,13 +227,13 @@ func (c *cluster) loadQuotas(selects func(kadm.ClientQuotaEntity) bool) error {
 		for _, v := range d.Values {
 			q.rates[v.Key] = v.Value
 		}
-		parsed, _, _ := quotatext.ParseEntity(quotatext.EntityWords(d.Entity))
-		maps.DeleteFunc(q.rates, func(key string, _ float64) bool {
-			_, _, err := quotatext.LookupKey(key, d.Entity)
-			if err == nil && quotatext.SameEntity(parsed, d.Entity) {
+		parsed, err := parseEntity(quotatext.EntityWords(d.Entity))
+		isNamed := err == nil && quotatext.SameEntity(parsed, d.Entity)
+		maps.DeleteFunc(q.rates, func(key string, rate float64) bool {
+			if isNamed && isWritable(d.Entity, key, rate) {
 				return false
 			}
-			c.omitted = append(c.omitted, fmt.Sprintf("the quota %s of %s is left out, because a file cannot name it",
+			c.omitted = append(c.omitted, fmt.Sprintf("the quota %s of %s is left out, because a file cannot have it",
 				key, quotatext.FormatEntity(d.Entity)))
 			return true
 		})

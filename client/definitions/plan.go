@@ -77,6 +77,8 @@ type Plan struct {
 	current *cluster
 
 	changesCluster bool // one of the changes concerns the settings of the cluster
+	// defaultPartitions is the number that the cluster gives a new topic, or 0 until a response has told it.
+	defaultPartitions int
 }
 
 // Options modify a plan.
@@ -225,11 +227,7 @@ func (p *Plan) compareTopics() error {
 		c.alter = all.alter
 		p.add(c, wanted.at)
 	}
-	for _, name := range p.current.details.Names() {
-		if p.wanted.topics[name] == nil && !p.current.details[name].IsInternal && p.Prune.coverName(name) {
-			p.add(&Change{Action: Delete, Kind: "topic", Name: name, phase: deleteTopics}, place{})
-		}
-	}
+	p.pruneTopics()
 	return nil
 }
 
@@ -263,11 +261,11 @@ func (p *Plan) compareTopicSettings(name string, current, wanted *topic) {
 		switch _, isWanted := wanted.settings[key]; {
 		case isWanted:
 			continue
-		case p.Prune.coverName(name):
+		case p.prunesTopic(name):
 			c.phase = removeOverrides
 			c.Values = append(c.Values, Value{Key: key, From: &value})
 			c.alter.Unset = append(c.alter.Unset, key)
-		default:
+		case !p.Prune.coverName(name):
 			kept = append(kept, key+"="+withUnit(key, value))
 		}
 	}
@@ -314,7 +312,7 @@ func (p *Plan) compareACLs() error {
 		}
 	}
 	for _, b := range sortedACLs(p.current.acls) {
-		if _, isWanted := p.wanted.acls[b]; !isWanted && p.Prune.coverACL(b) {
+		if _, isWanted := p.wanted.acls[b]; !isWanted && p.prunesACL(b) {
 			add(b, Delete, deleteAllows, deleteDenies)
 		}
 	}
@@ -336,7 +334,7 @@ func (p *Plan) compareQuotas() error {
 		}
 	}
 	for _, id := range sortedKeys(p.current.quotas) {
-		if q := p.current.quotas[id]; p.wanted.quotas[id] == nil && p.Prune.coverQuota(q.entity) {
+		if q := p.current.quotas[id]; p.wanted.quotas[id] == nil && p.prunesQuota(q.entity) {
 			p.compareRates(Delete, q.rates, &quota{entity: q.entity})
 		}
 	}
@@ -364,9 +362,9 @@ func (p *Plan) compareRates(action string, current map[string]float64, wanted *q
 	}
 	var kept []string
 	for _, key := range sortedKeys(current) {
-		if _, isWanted := wanted.rates[key]; !isWanted && p.Prune.coverQuota(wanted.entity) {
+		if _, isWanted := wanted.rates[key]; !isWanted && p.prunesQuota(wanted.entity) {
 			add(kadm.AlterClientQuotaOp{Key: key, Remove: true})
-		} else if !isWanted {
+		} else if !isWanted && !p.Prune.coverQuota(wanted.entity) {
 			kept = append(kept, quotatext.ShortName(key)+"="+quotatext.FormatRate(key, current[key]))
 		}
 	}

@@ -2,11 +2,13 @@ package definitions
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -66,7 +68,7 @@ func joinFirst(errs []error) error {
 	return errors.Join(errs...)
 }
 
-// readPath reads a file, or the YAML files below a directory. It skips hidden names, such as .github.
+// readPath reads a file, or the definitions below a directory. It skips hidden names, such as .github.
 func (r *Reader) readPath(fsys vfs.FS, name string) error {
 	if info, err := fsys.Stat(name); err != nil || !info.IsDir() {
 		text, err := fileKind.Read(fsys, name)
@@ -81,14 +83,41 @@ func (r *Reader) readPath(fsys vfs.FS, name string) error {
 	}
 	for _, e := range entries {
 		extension := strings.ToLower(filepath.Ext(e.Name()))
-		if strings.HasPrefix(e.Name(), ".") || (!e.IsDir() && extension != ".yaml" && extension != ".yml") {
+		path := filepath.Join(name, e.Name())
+		switch {
+		case strings.HasPrefix(e.Name(), "."):
 			continue
+		case e.IsDir() || extension == ".yaml" || extension == ".yml":
+			err = r.readPath(fsys, path)
+		case extension == ".json":
+			var text []byte
+			if text, err = fileKind.Read(fsys, path); err == nil && hasDefinitions(text) {
+				r.parse(path, text)
+			}
 		}
-		if err := r.readPath(fsys, filepath.Join(name, e.Name())); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// exportKind is the kind of the document that `export -o json` and `-o yaml` write.
+const exportKind = "chronik/cluster-export"
+
+// hasDefinitions tells JSON with definitions from other JSON, such as the schemas that are kept beside them.
+func hasDefinitions(text []byte) bool {
+	text, _ = textfile.DecodeAll(text) // parse reports the error
+	var members map[string]json.RawMessage
+	if !json.Valid(text) {
+		// A truncated file must be reported, because --prune would delete what it defines.
+		return slices.ContainsFunc(slices.Concat(fileKeys, []string{exportKind}), func(key string) bool {
+			return bytes.Contains(text, []byte(strconv.Quote(key)))
+		})
+	}
+	_ = json.Unmarshal(text, &members) // JSON that is no object has no members
+	return string(members["kind"]) == strconv.Quote(exportKind) ||
+		slices.ContainsFunc(fileKeys, func(key string) bool { return members[key] != nil })
 }
 
 // parse adds the documents of one file.
@@ -144,12 +173,7 @@ func (r *Reader) checkPlain(n *yaml.Node) bool {
 
 // unwrapExport returns the data of a document that `export -o json` or `-o yaml` has written, and otherwise n.
 func (r *Reader) unwrapExport(n *yaml.Node) *yaml.Node {
-	isExport := false
-	for pair := range slices.Chunk(n.Content, 2) {
-		isExport = isExport || (n.Kind == yaml.MappingNode && pair[0].Value == "kind" &&
-			pair[1].Value == "chronik/cluster-export")
-	}
-	if !isExport {
+	if kind := findValue(n, "kind"); kind == nil || kind.Value != exportKind {
 		return n
 	}
 	fields := r.readFields(n, "an export", "kind", "version", "data")

@@ -26,8 +26,50 @@ func ensure[K comparable, V any](m map[K]V) map[K]V {
 	return m
 }
 
+// fileKeys are the keys at the top of a file.
+var fileKeys = slices.Concat(Sections, []string{keepSection})
+
+// findValue returns the value of a key, or nil if n is no mapping with that key.
+func findValue(n *yaml.Node, key string) *yaml.Node {
+	if n == nil || n.Kind != yaml.MappingNode {
+		return nil
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		if pair[0].Value == key {
+			return pair[1]
+		}
+	}
+	return nil
+}
+
+// findOtherTool returns the name of the tool whose format a document has, or "".
+func findOtherTool(document *yaml.Node) string {
+	has := func(key string) bool { return findValue(document, key) != nil }
+	topics := findValue(document, Topics)
+	hasGitOpsTopic := topics != nil && slices.ContainsFunc(topics.Content, func(n *yaml.Node) bool {
+		return findValue(n, "replication") != nil && findValue(n, "configs") != nil
+	})
+	switch {
+	case has("apiVersion") && strings.Contains(findValue(document, "apiVersion").Value, "strimzi.io"):
+		return "Strimzi"
+	case has("meta") && has("spec"):
+		return "topicctl"
+	case hasGitOpsTopic || (topics != nil && has("services")) || has("customServiceAcls") || has("customUserAcls"):
+		return "kafka-gitops"
+	}
+	return ""
+}
+
 func (r *Reader) parseSections(document *yaml.Node) {
-	fields := r.readFields(document, "a file", Sections...)
+	if tool := findOtherTool(document); tool != "" {
+		r.failf(document, "this is a file of %s, whose format chronik does not read; 'chronik cluster export' writes "+
+			"the definitions of a cluster that it has set up", tool)
+		return
+	}
+	fields := r.readFields(document, "a file", fileKeys...)
+	if n := fields[keepSection]; n != nil && !isNull(n) {
+		r.parseKeep(n)
+	}
 	for _, section := range Sections {
 		n := fields[section]
 		// A heading whose entries are missing, as in a truncated file, must not mean that all of them are to go.
@@ -152,15 +194,11 @@ func (r *Reader) parseACL(n *yaml.Node) {
 	if len(r.errs) > before {
 		return
 	}
-	bindings, err := selection.Bindings(roles, permission, host)
+	bindings, err := expandACL(selection, roles, permission, host)
 	if err != nil {
 		r.failf(n, "%s", roleFlags.Replace(err.Error()))
 	}
 	for _, b := range bindings {
-		if reason := b.RejectionReason(); reason != "" {
-			r.failf(n, "%s", reason)
-			return
-		}
 		r.set.acls[b] = r.placeOf(n)
 	}
 }
@@ -206,15 +244,10 @@ func (r *Reader) parseQuota(n *yaml.Node) {
 	if !ok {
 		return
 	}
-	entity, rest, err := quotatext.ParseEntity(words)
+	entity, err := parseEntity(words)
 	switch {
 	case err != nil:
 		r.failf(members[at].value, "%v", err)
-	case len(rest) > 0 || len(entity) == 0:
-		r.failf(members[at].value, "entity must be user:NAME, client:ID, address:IP, users, clients or addresses, "+
-			"or a list of a user and a client")
-	case slices.ContainsFunc(words, func(word string) bool { return strings.Contains(word, " client:") }):
-		r.failf(members[at].value, "write a user and a client as a list: [user:NAME, client:ID]")
 	case r.set.quotas[entityKey(entity)] != nil:
 		r.failf(n, "the quotas of %s are already defined at %s", quotatext.FormatEntity(entity),
 			r.set.quotas[entityKey(entity)].at)

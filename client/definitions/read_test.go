@@ -8,7 +8,6 @@ import (
 	"pgregory.net/rapid"
 
 	"chronik.dev/chronik/broker/metadata/acl"
-	"chronik.dev/chronik/client/quotatext"
 )
 
 func readText(text string) (*Set, error) {
@@ -71,8 +70,22 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		anACL + "deny: read\n  resources: topic:*.pii":      "stdin:2: ",
 		anACL + "allow: consumer\n  resources: topic:a":     "stdin:2: consumer also needs a group",
 
+		anACL + "deny: read\n  resources:\n  - group:a\n    topic:b":       `stdin:2: "a topic:b" is a list`,
+		"acls:\n- principal: >\n    a\n  deny: read\n  resources: topic:a": "ends with a line break",
+
+		"keep: [shop.tmp]":    `stdin:1: "shop.tmp" cannot be kept`,
+		"keep: [topic:*-dlt]": "would match no topic",
+		"keep: [user:team-*]": "has no wildcards",
+
+		"apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaTopic": "stdin:1: this is a file of Strimzi",
+		"meta: {name: a}\nspec: {partitions: 1}":                 "stdin:1: this is a file of topicctl",
+		"topics: {a: {replication: 3, configs: {}}}":             "stdin:1: this is a file of kafka-gitops",
+
 		"quotas:\n- entity: alice\n  produce: 1":           "stdin:2: entity must be",
-		"quotas:\n- entity: user:a client:b\n  produce: 1": "stdin:2: write a user and a client as a list",
+		"quotas:\n- entity: user:a client:b\n  produce: 1": "write a user and a client as a list",
+		"quotas:\n- entity: user:a,client:b\n  produce: 1": "write a user and a client as a list",
+		"quotas:\n- entity: user:shop.*\n  produce: 1":     "a quota has no wildcards",
+		"quotas:\n- entity: client:a, b\n  produce: 1":     `stdin:2: "a, b" is a list`,
 		"quotas:\n- entity: users\n  produce: fast":        `stdin:3: "fast" is not a rate`,
 
 		"quotas:\n- {entity: users, fetch: 1}\n- {entity: users, produce: 1}": "stdin:3: the quotas of every user",
@@ -80,6 +93,20 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		if _, err := readText(text); err == nil || !strings.Contains(err.Error(), want) ||
 			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("reading %q gave the error %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestTopicsOfApplications(t *testing.T) {
+	for name, want := range map[string]bool{
+		"shop.app-totals-changelog": true, "shop.app-KSTREAM-AGGREGATE-STATE-STORE-0000000003-repartition": true,
+		"shop.app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic": true, "shop.connect-offsets": true,
+		"shop.checkpoints.internal": true, "_schemas": true,
+
+		"shop.changelog": false, "shop.orders": false, "shop.order-status": false, "shop.a-changelog-old": false,
+	} {
+		if got := applicationTopic.MatchString(name); got != want {
+			t.Errorf("--prune spares %s: %v, want %v", name, got, want)
 		}
 	}
 }
@@ -93,10 +120,10 @@ func TestWrittenNamesAreReadBack(t *testing.T) {
 			Resource: acl.Group, Pattern: acl.Literal, Name: name, Principal: "User:" + name, Host: "*",
 			Operation: acl.Read, Permission: acl.Allow,
 		})
-		if err != nil || b.RejectionReason() != "" {
-			t.Skip("a file cannot have this ACL")
+		entity, entityErr := parseEntity([]string{"client:" + name})
+		if err != nil || entityErr != nil {
+			t.Skip("a file cannot have this name")
 		}
-		entity, _, _ := quotatext.ParseEntity([]string{"client:" + name})
 		set := &Set{
 			acls:   map[acl.Binding]place{b: {}},
 			quotas: map[string]*quota{"": {entity: entity, rates: map[string]float64{"producer_byte_rate": 1500}}},

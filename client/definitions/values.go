@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,7 +36,10 @@ func canonicalValue(key, value string) string {
 			return strconv.FormatInt(n, 10)
 		}
 	case config.Double:
-		if n, err := strconv.ParseFloat(value, 64); err == nil {
+		// Several defaults are the largest double, which has 309 digits without an exponent.
+		if n, err := strconv.ParseFloat(value, 64); err == nil && math.Abs(n) >= 1e21 {
+			return strconv.FormatFloat(n, 'g', -1, 64)
+		} else if err == nil {
 			return strconv.FormatFloat(n, 'f', -1, 64)
 		}
 	case config.List:

@@ -60,7 +60,8 @@ func formatSettings(all map[string]setting) map[string]string {
 // Document returns the set in the shape of a file.
 func (s *Set) Document() *Document {
 	d := &Document{}
-	if len(s.cluster) > 0 {
+	// A file without any section could not be applied.
+	if len(s.cluster) > 0 || (s.topics == nil && s.acls == nil && s.quotas == nil) {
 		d.ClusterSettings = formatSettings(s.cluster)
 	}
 	if s.topics != nil {

@@ -6,11 +6,13 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"chronik.dev/chronik/client/acltext"
 	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/internal/exit"
 )
@@ -65,6 +67,36 @@ func ParseEntity(args []string) (e kadm.ClientQuotaEntity, rest []string, err er
 	SortEntity(e)
 	return e, args, nil
 }
+
+// CheckEntity returns an error if a name of an entity is evidently a list, a pattern or a slip. It is for new quotas,
+// because an existing one must remain removable.
+func CheckEntity(e kadm.ClientQuotaEntity) error {
+	for _, c := range e {
+		if c.Name == nil {
+			continue
+		}
+		check := acltext.CheckName
+		if c.Type == "user" {
+			check = acltext.CheckUser
+		}
+		switch name := *c.Name; {
+		case c.Type == "user" && clientAfterUser.MatchString(name):
+			return exit.Usagef("%.300q would be one user; write a user and a client as a list in a file, "+
+				"[user:NAME, client:ID], and as two arguments of a command", name)
+		case strings.HasSuffix(name, "*"):
+			return exit.Usagef("%.300q would be taken as one name, because a quota has no wildcards; give each "+
+				"name, or %s for the default", name, EntityWords(kadm.ClientQuotaEntity{{Type: c.Type}})[0])
+		case c.Type == "user" && strings.HasPrefix(name, "User:"):
+			return exit.Usagef("%.300q is a principal; a quota names the user without User:", name)
+		}
+		if err := check(*c.Name); err != nil {
+			return exit.Usagef("%v", err)
+		}
+	}
+	return nil
+}
+
+var clientAfterUser = regexp.MustCompile(`[,;\s](client(-id)?:|clients$)`)
 
 // SortEntity puts the user of an entity before its client ID.
 func SortEntity(e kadm.ClientQuotaEntity) {

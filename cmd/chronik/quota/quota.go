@@ -129,6 +129,8 @@ func newQuotaSetCommand(a *output.App) *cobra.Command {
 					args[0])
 			} else if err == nil && len(pairs) == 0 {
 				err = usage.Errorf("nothing to set: add KEY=RATE, for example produce=10MiB/s")
+			} else if err == nil {
+				err = quotatext.CheckEntity(entity)
 			}
 			if err != nil {
 				return err

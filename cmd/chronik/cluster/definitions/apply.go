@@ -30,15 +30,17 @@ func ApplyCommand(a *output.App) *cobra.Command {
 		Short: "Compare a cluster with YAML files, and make it match them",
 		Long: `Compare the topics, settings, ACLs and quotas in YAML files with a cluster, and print a plan. The
 exit code is 0 if the cluster matches, and 16 if it differs. 'chronik cluster export' writes such a file.
-A directory stands for the .yaml and .yml files below it, and - for stdin.
+A directory stands for the YAML and JSON definitions below it, and - for stdin.
 
 The plan states which records a shorter retention deletes, which keys move to new partitions, and
-which connected clients lose access. Apache Kafka does not list its clients. With --apply, the
-command asks for confirmation if there is such a consequence; without a terminal, pass --yes. If it
+what each principal gains and loses. --apply asks for confirmation if records are deleted, keys move,
+the removal of an ACL widens access, or you or a connected client lose access; without a terminal,
+pass --yes. Apache Kafka does not list its clients, so any loss of access counts there. If the command
 is interrupted, the same command makes the remaining changes.
 
 What the files do not have is left alone. --prune removes it within a prefix, which selects as in
-'chronik cluster export': topics, their settings, ACLs and quotas, if some file has that section.`,
+'chronik cluster export': topics, their settings, ACLs and quotas, if some file has that section. It
+spares the topics that applications create, such as changelogs, and what a file lists under keep.`,
 		Example: `  chronik cluster apply shop.yaml
   chronik cluster apply shop.yaml --prune shop. --apply`,
 		Args: cobra.MinimumNArgs(1),
@@ -118,7 +120,7 @@ func (o *applyOptions) carryOut(a *output.App, r *result) error {
 		if a.Format != output.FormatTable && a.CanAsk() {
 			output.WriteLines(a.Err, describePlan(r.Plan))
 		}
-		question := fmt.Sprintf("the plan has %s for records or clients", humanize.Count(n, "consequence"))
+		question := fmt.Sprintf("the plan has %s for records or access", humanize.Count(n, "consequence"))
 		if err := a.ConfirmChange(false, question); err != nil {
 			return err
 		}
