@@ -23,8 +23,8 @@ import (
 
 	"chronik.dev/chronik/broker/storage/wal"
 	"chronik.dev/chronik/cmd/chronik/cli"
-	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
+	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/host"
 	"chronik.dev/chronik/test/sim/world"
