@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 )
@@ -19,12 +20,19 @@ func writeYAML(w io.Writer, body []byte) error {
 	if err != nil {
 		return err
 	}
-	enc := yaml.NewEncoder(w)
+	var text strings.Builder
+	enc := yaml.NewEncoder(&text)
 	enc.SetIndent(2)
 	if err := enc.Encode(node); err != nil {
 		return err
 	}
-	return enc.Close()
+	if err := enc.Close(); err != nil {
+		return err
+	}
+	// The encoder leaves invisible characters and overrides of the direction as they are. They occur only in
+	// double-quoted strings, where Go's escapes are also YAML's.
+	_, err = io.WriteString(w, EscapeLines(text.String()))
+	return err
 }
 
 // yamlNode converts the next JSON value to a YAML node.
