@@ -2,10 +2,13 @@ package logread
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime"
+	"runtime/metrics"
 	"slices"
 	"sync/atomic"
 
@@ -22,8 +25,17 @@ const (
 	stepsPerByte = 200
 )
 
-// ErrEndless means that an expression has exceeded its instructions. It then fails for all further records.
-var ErrEndless = exit.Usagef("the expression does not end; check its loops and its recursion")
+// While an expression runs for a record, the live heap may grow by baseMemory, and memoryPerByte for each byte of the
+// value. The heap is measured every memoryInterval instructions, which most expressions do not reach.
+const (
+	baseMemory     = 128 << 20
+	memoryPerByte  = 100
+	memoryInterval = 32
+)
+
+// ErrEndless means that an expression has exceeded its instructions or its memory. It then fails for all further
+// records.
+var ErrEndless = exit.Usagef("the expression does not end, or needs too much memory; check its loops and its recursion")
 
 // ExpressionError means that the text of an expression is not valid.
 type ExpressionError struct{ error }
@@ -46,8 +58,16 @@ func compileExpression(text string) (*expression, error) {
 		err = errors.New("= assigns, and would match every record; compare with ==")
 	}
 	var code *gojq.Code
+	// gojq loads the environment when it compiles env or $ENV. Without a loader, every variable would be null.
+	readsEnvironment := false
 	if err == nil {
-		code, err = gojq.Compile(query, gojq.WithVariables(whereVariables))
+		code, err = gojq.Compile(query, gojq.WithVariables(whereVariables), gojq.WithEnvironLoader(func() []string {
+			readsEnvironment = true
+			return nil
+		}))
+	}
+	if err == nil && readsEnvironment {
+		err = errors.New("env and $ENV are not available, so write the value into the expression")
 	}
 	if err != nil {
 		return nil, ExpressionError{fmt.Errorf(`%w; an example is .id == 4711 and .state == "paid"`, err)}
@@ -87,7 +107,10 @@ func (e *expression) matches(r *kgo.Record, decoded *schemas.Record) (bool, erro
 	for _, h := range r.Headers {
 		headers[h.Key] = toString(h.Value)
 	}
-	budget := &stepBudget{Context: context.Background(), left: baseSteps + stepsPerByte*len(text)}
+	budget := &stepBudget{
+		Context: context.Background(), left: baseSteps + stepsPerByte*len(text),
+		memory: baseMemory + memoryPerByte*int64(len(text)),
+	}
 	results := e.code.RunWithContext(budget, value, key, headers, int(r.Partition), int(r.Offset),
 		int(r.Timestamp.UnixMilli()))
 	for result, ok := results.Next(); ok; result, ok = results.Next() {
@@ -138,10 +161,31 @@ func toString(data []byte) any {
 }
 
 // stepBudget is a context that ends after a number of instructions, because gojq calls Done before each. Unlike a
-// timeout, it selects the same records on a busy machine.
+// timeout, it selects the same records on a busy machine. It also ends when the heap has grown too much, because a few
+// instructions can double a value.
 type stepBudget struct {
 	context.Context
-	left int
+	left, taken int
+	memory      int64 // by how much the heap may grow
+	firstHeap   int64 // 0 until it has been measured
+}
+
+// exceedsMemory reports whether the live heap has grown by more than b.memory since the first call.
+func (b *stepBudget) exceedsMemory() bool {
+	heap := measureHeap()
+	b.firstHeap = cmp.Or(b.firstHeap, heap)
+	// The measurement includes garbage. The margin keeps an expression near its limit from collecting at every call.
+	if heap-b.firstHeap <= 2*b.memory {
+		return false
+	}
+	runtime.GC()
+	return measureHeap()-b.firstHeap > b.memory
+}
+
+func measureHeap() int64 {
+	sample := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(sample)
+	return int64(sample[0].Value.Uint64())
 }
 
 var closedChannel = func() chan struct{} {
@@ -153,6 +197,10 @@ var closedChannel = func() chan struct{} {
 // Done implements context.Context.
 func (b *stepBudget) Done() <-chan struct{} {
 	b.left--
+	b.taken++
+	if b.taken%memoryInterval == 0 && b.exceedsMemory() {
+		b.left = -1
+	}
 	if b.left < 0 {
 		return closedChannel
 	}

@@ -39,7 +39,7 @@ func TestExpressions(t *testing.T) {
 		{`$key == "7" and $headers.source == "web"`, `text`, true, ""},
 		{`[$partition, $offset, $timestamp] == [2, 5, 1000]`, `text`, true, ""},
 		{`test("^te")`, `text`, true, ""},
-		{`env == {}`, `{}`, true, ""},
+		{`.env == "prod" and (def env: 1; env) == 1`, `{"env":"prod"}`, true, ""},
 		{`.id != 1`, `text`, false, "offset 5 of orders-2: the value is not JSON"},
 		{`.id == 1`, `{"id":1} and more`, false, "not JSON"},
 		{`.id == 1`, "\x00\x00\x00\x00\x01", false, "pass --decode"},
@@ -73,6 +73,7 @@ func TestExpressionSeesDecodedFields(t *testing.T) {
 func TestInvalidExpressions(t *testing.T) {
 	for _, text := range []string{
 		`.id ==`, `.state == paid`, `$value`, `input`, `.id = 1`, `.a == 1 and (.b = 2)`, `.a | select(.b = 2)`,
+		`.customer != env.ERASED`, `.customer != $ENV.ERASED`, `def f: {$ENV}; f`,
 	} {
 		_, err := (&Criteria{Expressions: []string{text}}).Compile()
 		if _, ok := errors.AsType[ExpressionError](err); !ok {
@@ -86,6 +87,19 @@ func TestEndlessExpressionFails(t *testing.T) {
 		_, err := mustCompile(t, text).Matches(&kgo.Record{}, &schemas.Record{}, &Undecided{})
 		if !errors.Is(err, ErrEndless) {
 			t.Errorf("%s gave the error %v, want %v", text, err, ErrEndless)
+		}
+	}
+}
+
+func TestGrowingExpressionFails(t *testing.T) {
+	// The first ends by itself with 4 GiB, within its instructions. The second makes much garbage, and keeps little.
+	for text, want := range map[string]error{
+		`"x" | until(utf8bytelength > 4e9; . + .)`:        ErrEndless,
+		`all(range(400); "x" * 1e6 | utf8bytelength > 0)`: nil,
+	} {
+		_, err := mustCompile(t, text).Matches(&kgo.Record{}, &schemas.Record{}, &Undecided{})
+		if !errors.Is(err, want) {
+			t.Errorf("%s gave the error %v, want %v", text, err, want)
 		}
 	}
 }
