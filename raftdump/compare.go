@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"chronik.dev/chronik/broker/cluster/raftlog"
 )
@@ -45,12 +46,19 @@ type Divergence struct {
 // Comparison is the result of Compare.
 type Comparison struct {
 	Members    []ComparedMember `json:"members"`
-	Entries    uint64           `json:"entries"` // number of indexes that at least two members have
+	Entries    uint64           `json:"entries"` // number of indexes that at least two members have intact
 	State      uint64           `json:"state"`   // index at which the metadata was compared, or 0
 	Divergence *Divergence      `json:"divergence"`
 	Notes      []string         `json:"notes"`           // harmless differences, such as uncommitted entries
 	Kafka      bool             `json:"kafka,omitempty"` // the members are nodes of Apache Kafka
+	// Unchecked says what could not be compared.
+	Unchecked []string `json:"unchecked,omitempty"`
+	// FirstDamaged is the first committed index that is damaged on every member that has it, or 0.
+	FirstDamaged uint64 `json:"first_damaged,omitempty"`
 }
+
+// IsEmpty reports whether the members have neither an entry nor metadata that could be compared.
+func (c *Comparison) IsEmpty() bool { return c.Divergence == nil && c.Entries == 0 && c.State == 0 }
 
 // comparer holds the state of one call of Compare.
 type comparer struct {
@@ -162,6 +170,7 @@ func (c *comparer) compareEntries() {
 			c.Entries++
 		}
 		if allEqual(has) {
+			c.noteDamage(index, has)
 			continue
 		}
 		// A member may differ legitimately if its entry is uncommitted, comes from a term that no other member has at
@@ -188,8 +197,19 @@ func (c *comparer) compareEntries() {
 	}
 }
 
+// noteDamage records an index at which the members agree only in that their entries are damaged.
+func (c *comparer) noteDamage(index uint64, has []string) {
+	i := slices.Index(has, damagedEntry)
+	if i < 0 || c.FirstDamaged > 0 || !c.isCommitted(index) {
+		return
+	}
+	c.FirstDamaged = index
+	c.Unchecked = append(c.Unchecked, fmt.Sprintf("the entry at index %d, which is damaged on every member that has "+
+		"it; see %s", index, c.Members[i].dir.command("raft verify")))
+}
+
 // describeEntriesAt returns a description of each member's entry at an index, or "" if it has none, and the number of
-// members that have one.
+// members that have an intact one.
 func (c *comparer) describeEntriesAt(index uint64) (has []string, count int) {
 	has = make([]string, len(c.Members))
 	for i := range c.Members {
@@ -199,6 +219,7 @@ func (c *comparer) describeEntriesAt(index uint64) (has []string, count int) {
 			continue
 		case !e.IsLive():
 			has[i] = damagedEntry
+			continue
 		default:
 			has[i] = fmt.Sprintf("term %d, %s, %d bytes, SHA-256 %x", e.Term, entryType(e), len(e.Data),
 				sha256.Sum256(e.Data))
@@ -256,8 +277,8 @@ func (c *comparer) compareMetadata() {
 		}
 		hash, ok := s.intactLog(0).hashAt(at)
 		if !ok {
-			c.Notes = append(c.Notes,
-				fmt.Sprintf("the metadata of %s at index %d cannot be recomputed from its snapshots and log",
+			c.Unchecked = append(c.Unchecked,
+				fmt.Sprintf("the metadata of %s at index %d, which cannot be recomputed from its snapshots and log",
 					c.Members[i].Path, at))
 			continue
 		}

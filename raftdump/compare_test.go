@@ -1,6 +1,7 @@
 package raftdump
 
 import (
+	"bytes"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -94,5 +95,35 @@ func TestCompare(t *testing.T) {
 		case !strings.Contains(strings.Join(got.Notes, "\n"), c.note), c.note == "" && len(got.Notes) > 0:
 			t.Errorf("%s: notes %q", name, got.Notes)
 		}
+	}
+}
+
+// TestCompareSaysWhatItCouldNotCompare has members that agree only because they lack the same thing.
+func TestCompareSaysWhatItCouldNotCompare(t *testing.T) {
+	damaged := func(n int) *Dir {
+		d := newMember(t, n, 6, 0, nil, "topic a", "topic victim", "topic c")
+		mem := d.FS.(*vfstest.Mem)
+		for _, name := range mem.Files() {
+			content, err := mem.Bytes(name)
+			must(t, err)
+			if at := bytes.Index(content, []byte("victim")); at >= 0 {
+				must(t, mem.Flip(name, int64(at), 1))
+			}
+		}
+		return d
+	}
+	got, err := Compare([]*Dir{damaged(1), damaged(2), damaged(3)})
+	must(t, err)
+	if got.FirstDamaged != 5 || got.Entries != 4 || got.State != 0 || len(got.Unchecked) != 4 {
+		t.Errorf("with entry 5 damaged on all members, Compare returns %+v; want that index, 4 compared entries, and "+
+			"the entry and the metadata of 3 members as unchecked", got)
+	}
+
+	empty := vfstest.NewMem(1)
+	must(t, vfs.MkdirAll(empty, "/n2/raft"))
+	got, err = Compare([]*Dir{newMember(t, 1, 4, 0, nil, "topic a"), {FS: empty, Path: "/n2/raft", Root: "/n2"}})
+	must(t, err)
+	if !got.IsEmpty() {
+		t.Errorf("for one member and an empty directory, Compare returns %+v, want that nothing was compared", got)
 	}
 }

@@ -67,7 +67,8 @@ func CompareKafka(fsys vfs.FS, paths []string, live bool) (*Comparison, error) {
 		members = append(members, m)
 		c.Members = append(c.Members, m.describe())
 		if !m.log.Complete {
-			c.Notes = append(c.Notes, path+": the log is empty or damaged, and only its intact entries are compared")
+			c.Unchecked = append(c.Unchecked, "the metadata of "+path+", whose log is empty or damaged; only its intact "+
+				"entries are compared")
 		}
 	}
 	slices.Sort(offsets)
@@ -148,6 +149,8 @@ func (c *Comparison) compareImages(members []*kafkaMember) {
 		if m.log.Complete && m.staleFrom < 0 && m.log.End > lastChange {
 			values[i] = fmt.Sprintf("metadata with the hash %.8x", sha256.Sum256(m.log.Image.Encode(0, time.Time{})))
 			hashes = append(hashes, values[i])
+		} else if m.log.Complete {
+			c.Unchecked = append(c.Unchecked, "the metadata of "+m.path+", whose log lacks the last change")
 		}
 	}
 	if len(hashes) < 2 {

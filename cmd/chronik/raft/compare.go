@@ -30,7 +30,8 @@ active controller without an entry that it had committed.
 Logs that differ only in uncommitted entries at the end have not diverged, because the active
 controller replaces those entries. Such differences are listed as notes.
 
-Exit codes: 0 no divergence, 3 divergence, 5 a node is running (use --live), 7 the directories are
+Exit codes: 0 no divergence in what could be compared, 1 nothing could be compared, 3 divergence or a
+committed entry that no member has intact, 5 a node is running (use --live), 7 the directories are
 not from the same quorum.`,
 		Example: `  chronik raft compare ./node-7 ./node-11 ./node-42
   chronik raft compare --live -o json ./node-7 ./node-11`,
@@ -69,10 +70,31 @@ func raftCompare(a *output.App, o *raftOptions, paths []string) error {
 	if err := output.PrintDocument(a, "raft-compare", c, raftCompareText); err != nil {
 		return err
 	}
-	if c.Divergence != nil {
+	switch {
+	case c.Divergence != nil || c.FirstDamaged > 0:
 		return &exit.Error{Code: exit.Corrupt}
+	case c.IsEmpty():
+		return &exit.Error{Code: exit.Failed}
 	}
 	return nil
+}
+
+// describeAgreement returns the verdict of a comparison that has found no divergence.
+func describeAgreement(c *raftdump.Comparison) string {
+	compared := fmt.Sprintf("%d shared entries are identical", c.Entries)
+	if c.State > 0 {
+		compared += fmt.Sprintf(", and so is the metadata at index %d", c.State)
+	}
+	switch {
+	case c.FirstDamaged > 0:
+		return fmt.Sprintf("unknown: no member has the committed entry at index %d intact", c.FirstDamaged)
+	case c.IsEmpty():
+		return "unknown: the members have no entry and no metadata that can be compared; start them, let them catch " +
+			"up, and compare them again"
+	case len(c.Unchecked) > 0 || c.State == 0:
+		return "no divergence in what could be compared: " + compared
+	}
+	return "no divergence: " + compared
 }
 
 func raftCompareText(c *raftdump.Comparison, w io.Writer) error {
@@ -88,12 +110,9 @@ func raftCompareText(c *raftdump.Comparison, w io.Writer) error {
 	}
 	output.WriteLines(w, c.Notes)
 	d := c.Divergence
-	if d == nil && c.Kafka && c.State == 0 {
-		return output.Printf(w, "no divergence: %d shared entries are identical\n", c.Entries)
-	}
+	output.PrintEach(w, "not compared: %s", c.Unchecked)
 	if d == nil {
-		return output.Printf(w, "no divergence: %d shared entries are identical, and so is the metadata at index %d\n",
-			c.Entries, c.State)
+		return output.PrintLine(w, "%s", describeAgreement(c))
 	}
 	where := d.Kind
 	if d.Index > 0 {
