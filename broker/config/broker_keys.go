@@ -100,7 +100,7 @@ var brokerSchema = []*Key{
 	key("queued.max.request.bytes", Long, "268435456",
 		"Memory limit for all requests in progress. Above it, connections wait. -1 means no limit. If it is not set, "+
 			"the limit is at most an eighth of the node's memory.",
-		atLeast(-1)),
+		atLeast(-1), adaptive),
 	key("max.connections", Int, "2147483647",
 		"Maximum number of client connections. At the limit, those of the client that has the most are closed.",
 		atLeast(0), dynamic),
@@ -120,13 +120,13 @@ var brokerSchema = []*Key{
 	key("num.partitions", Int, "1", "Default number of partitions for a new topic.", atLeast(1)),
 	key("default.replication.factor", Int, "3",
 		"Default replication factor for a new topic. Unless it is set, a cluster of fewer nodes uses their number.",
-		between(1, math.MaxInt16)),
+		between(1, math.MaxInt16), adaptive),
 	key("auto.create.topics.enable", Boolean, "true",
 		"Whether a Metadata request for an unknown topic creates that topic."),
 	key("delete.topic.enable", Boolean, "true",
 		"Whether this node accepts requests to delete topics. Set it on every node."),
 	key("min.insync.replicas", Int, "2", minISRDoc,
-		atLeast(1), dynamic),
+		atLeast(1), dynamic, adaptive),
 	key("message.max.bytes", Int, "1048588",
 		"Maximum size of a record batch, as the producer sends it.",
 		atLeast(0), dynamic),
@@ -305,7 +305,7 @@ var brokerSchema = []*Key{
 		"How long committed offsets are retained once their group is empty or no longer subscribes to the topic. "+
 			"Unless it is set, they also stay as long as the topic's records, while the groups fill less than half of "+
 			"their budget.",
-		atLeast(1)),
+		atLeast(1), adaptive),
 	key("offsets.retention.check.interval.ms", Long, "600000",
 		"How often committed offsets are checked for expiry.",
 		atLeast(1)),

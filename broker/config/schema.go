@@ -41,6 +41,7 @@ type Key struct {
 	Type            Type
 	Default         string
 	NoDefault       bool     // has no default, so DescribeConfigs shows null
+	IsAdaptive      bool     // unless it is set, the node adapts Default, so setting that value changes the behaviour
 	Dynamic         bool     // a broker key that can be changed while the node runs; topic keys always can
 	Unlisted        bool     // listed only when set, because it belongs to a feature that chronik does not have
 	Broker          []string // for a topic key: the broker keys that give its default, in order of precedence
@@ -214,6 +215,8 @@ func ignorableInFile(k *Key) { k.ignorableInFile = true }
 
 // noDefault marks a key that has no default.
 func noDefault(k *Key) { k.NoDefault = true }
+
+func adaptive(k *Key) { k.IsAdaptive = true }
 
 // unlisted marks a key that is listed only when it is set.
 func unlisted(k *Key) { k.Unlisted = true }

@@ -19,6 +19,15 @@ type shownKey struct {
 	Value  *string `json:"value"`  // null if unset
 	Origin string  `json:"origin"` // default, file, env or flag
 	Where  string  `json:"where,omitempty"`
+	// IsAutomatic means that the key is unset, and that the running node chooses its value.
+	IsAutomatic bool `json:"automatic,omitempty"`
+}
+
+func (k shownKey) valueText() string {
+	if k.IsAutomatic {
+		return "(automatic)"
+	}
+	return kafkatext.OrEmpty(k.Value)
 }
 
 // shownTotals is the summary of `config show`.
@@ -35,7 +44,8 @@ func newShowCommand(a *output.App) *cobra.Command {
 		Short: "Show the settings that 'chronik serve' would start with",
 		Long: `Show the settings that 'chronik serve' would start with, given the same flags, environment and
 properties files. Only settings that were set explicitly are listed, unless you pass --all. --origin
-adds the flag, environment variable or line of a file that each value comes from.
+adds the flag, environment variable or line of a file that each value comes from. A default that depends
+on the cluster, the machine or the topic is shown as (automatic).
 
 If the data directory is readable, the command also compares the settings with those of its last start.
 It exits with 7 if the node would refuse them, and warns if the node may put deletions on hold.
@@ -68,12 +78,12 @@ config describe broker ID'.`,
 func showConfig(a *output.App, cfg *config.Config, origin, all bool) error {
 	rows := &output.Tabular[shownKey, shownTotals]{
 		Headers: []string{"key", "value"},
-		Row:     func(k shownKey) []string { return []string{k.Key, kafkatext.OrEmpty(k.Value)} },
+		Row:     func(k shownKey) []string { return []string{k.Key, k.valueText()} },
 		Empty:   "nothing is set: all settings have their default values; --all lists them",
 	}
 	if origin {
 		rows.Headers = append(rows.Headers, "origin", "where")
-		rows.Row = func(k shownKey) []string { return []string{k.Key, kafkatext.OrEmpty(k.Value), k.Origin, k.Where} }
+		rows.Row = func(k shownKey) []string { return []string{k.Key, k.valueText(), k.Origin, k.Where} }
 	}
 	p := a.NewPrinter("config-show", rows)
 	var sum shownTotals
@@ -83,7 +93,8 @@ func showConfig(a *output.App, cfg *config.Config, origin, all bool) error {
 			continue
 		}
 		line := shownKey{Key: k.Name, Origin: from.String(), Where: where}
-		if from != config.Default || !k.NoDefault {
+		line.IsAutomatic = from == config.Default && k.IsAdaptive
+		if from != config.Default || (!k.NoDefault && !k.IsAdaptive) {
 			line.Value = &value
 		}
 		p.Add(line)
