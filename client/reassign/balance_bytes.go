@@ -56,7 +56,8 @@ func (d disk) lowFree() int64 { return int64(math.Ceil(condition.LowDiskShare * 
 // canTake reports whether CheckSpace accepts a replica of p on a node.
 func (l *layout) canTake(p ident.PartitionName, node int32) bool {
 	bytes := l.st.bytesToCopy(p, node)
-	return bytes == 0 || l.st.disks[node].takes(l.incoming[node]+bytes)
+	d := l.st.disks[node]
+	return bytes == 0 || (d.takes(l.incoming[node]+bytes) && d.hasDirFor(bytes))
 }
 
 // floor returns the space that an optional move must leave free. It does not depend on the present free space, so that

@@ -57,3 +57,46 @@ func TestCheckSpace(t *testing.T) {
 		}
 	}
 }
+
+// Node 1 has two partitions of 100 bytes each, and the plans move both to node 2, which has two log directories
+// and a cordoned one.
+func TestSpaceOfSeveralLogDirs(t *testing.T) {
+	for name, test := range map[string]struct {
+		a, b        int64 // their free space
+		isBCordoned bool
+		named       []string
+		want        string
+	}{
+		"either takes both":               {a: 400, b: 400, want: "accepted"},
+		"each takes one":                  {a: 150, b: 150, want: "warned"},
+		"one is nearly full":              {a: 900, b: 10, want: "warned"},
+		"only their sum takes one":        {a: 110, b: 110, want: "refused"},
+		"the named one is too small":      {a: 900, b: 150, named: []string{"/b"}, want: "refused"},
+		"the one with space is cordoned":  {a: 50, b: 900, isBCordoned: true, want: "refused"},
+		"the nearly full one is cordoned": {a: 900, b: 10, isBCordoned: true, want: "accepted"},
+	} {
+		st := &State{}
+		st.Topics = kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{
+			0: {Topic: "t", Replicas: []int32{1}}, 1: {Topic: "t", Partition: 1, Replicas: []int32{1}},
+		}}}
+		target := &kmsg.DescribeLogDirsResponse{Dirs: []kmsg.DescribeLogDirsResponseDir{
+			{Dir: "/a", TotalBytes: test.a, UsableBytes: test.a},
+			{Dir: "/b", TotalBytes: test.b, UsableBytes: test.b, IsCordoned: test.isBCordoned},
+			{Dir: "/c", TotalBytes: 50, UsableBytes: 50, IsCordoned: true},
+		}}
+		st.storage = newStorage(logDirs{1: reportDir(0, 100, 100), 2: target}, nil)
+		transfer := st.Transfer(Plan{Partitions: []Assignment{
+			{Topic: "t", Replicas: []int32{2}, LogDirs: test.named},
+			{Topic: "t", Partition: 1, Replicas: []int32{2}, LogDirs: test.named},
+		}})
+		got := "accepted"
+		if transfer.CheckSpace() != nil {
+			got = "refused"
+		} else if len(transfer.SpaceWarnings()) > 0 {
+			got = "warned"
+		}
+		if got != test.want {
+			t.Errorf("%s: the plan is %s, want it %s", name, got, test.want)
+		}
+	}
+}
