@@ -101,6 +101,7 @@ func (in *Inspector) collectStatus(avoidDenials bool) (*Status, error) {
 	reachable := sv.reachable(sv.meta.Brokers.NodeIDs())
 	in.addGroups(st, reachable)
 	in.checkOffsetsTopic(st, sv, reachable)
+	in.checkTopicsListed(st, sv, reachable)
 	in.addOpenTransactions(st, reachable)
 	st.Throttled = in.findThrottled(st, sv, st.UnderReplicated)
 	st.SeparateClusters = <-separate
@@ -151,21 +152,26 @@ func (in *Inspector) addGroups(st *Status, reachable []int32) {
 	slices.Sort(st.Unstable)
 }
 
-// addOpenTransactions counts the open transactions, which block read_committed consumers, and finds the oldest. A
-// cluster that does not report transactions counts as having none.
+// addOpenTransactions counts the open transactions, which block read_committed consumers, and finds the oldest.
 func (in *Inspector) addOpenTransactions(st *Status, reachable []int32) {
 	var ids []string
+	complete := true
 	newRequest := func() kmsg.Request {
 		req := kmsg.NewPtrListTransactionsRequest()
 		req.StateFilters = OpenTxnStates
 		return req
 	}
 	for _, resp := range askEach[*kmsg.ListTransactionsResponse](in, reachable, newRequest) {
-		if resp != nil {
-			for _, t := range resp.TransactionStates {
-				ids = append(ids, t.TransactionalID)
-			}
+		if resp == nil || resp.ErrorCode != 0 {
+			complete = false
+			continue
 		}
+		for _, t := range resp.TransactionStates {
+			ids = append(ids, t.TransactionalID)
+		}
+	}
+	if !complete {
+		st.Unchecked = append(st.Unchecked, "not every broker has listed its transactions, so more may be open")
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)

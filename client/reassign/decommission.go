@@ -24,6 +24,9 @@ func PlanDrain(s *session.Session, node int32, fewer bool) (st *State, plan Plan
 	if st, err = ReadState(s); err != nil {
 		return nil, plan, err
 	}
+	if err := checkReplicasListed(s, &st.Metadata, node); err != nil {
+		return nil, plan, err
+	}
 	if err := CheckNodeExists(s, &st.Metadata, node); err != nil {
 		return nil, plan, err
 	}
@@ -75,13 +78,24 @@ func PlanDrain(s *session.Session, node int32, fewer bool) (st *State, plan Plan
 	return st, plan, st.Transfer(plan).CheckSpace()
 }
 
+// checkReplicasListed returns an error if a node may have replicas that the metadata does not show to this user. A node
+// that is down cannot list its replicas, so any such topic in the cluster counts.
+func checkReplicasListed(s *session.Session, meta *kadm.Metadata, node int32) error {
+	nodes := s.Inspector().FindUnlistedTopics(meta)
+	if slices.Contains(nodes, node) || (len(nodes) > 0 && !slices.Contains(meta.Brokers.NodeIDs(), node)) {
+		return exit.Errorf(exit.Denied, "node %d may have replicas of topics that you may not describe; use a user "+
+			"with Describe on all topics", node)
+	}
+	return nil
+}
+
 // UnregisterNode unregisters a node if CheckRemoval allows it. Apache Kafka has no checks of its own.
 func UnregisterNode(s *session.Session, node int32, force bool) error {
 	meta, err := ReadMetadata(s)
 	if err != nil {
 		return err
 	}
-	if err := CheckRemoval(s.Advice, &meta, node, force); err != nil {
+	if err := CheckRemoval(s, &meta, node, force); err != nil {
 		return err
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
@@ -98,7 +112,15 @@ func UnregisterNode(s *session.Session, node int32, force bool) error {
 
 // CheckRemoval returns nil if a node is down and has no replicas. With force, it may have replicas of partitions whose
 // acknowledged records are known to be on another node.
-func CheckRemoval(scope advice.Scope, meta *kadm.Metadata, node int32, force bool) error {
+func CheckRemoval(s *session.Session, meta *kadm.Metadata, node int32, force bool) error {
+	if err := checkReplicasListed(s, meta, node); err != nil {
+		return err
+	}
+	return checkRemoval(s.Advice, meta, node, force)
+}
+
+// checkRemoval is CheckRemoval for the topics in the metadata.
+func checkRemoval(scope advice.Scope, meta *kadm.Metadata, node int32, force bool) error {
 	var assigned, irreplaceable []ident.PartitionName
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {

@@ -30,7 +30,7 @@ func TestCheckRemoval(t *testing.T) {
 		{4, true, "only copy of acknowledged records of t-1"}, {5, true, "only copy of acknowledged records of t-2"},
 		{6, false, "<nil>"},
 	} {
-		if got := fmt.Sprint(CheckRemoval(advice.Scope{}, meta, c.node, c.force)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(checkRemoval(advice.Scope{}, meta, c.node, c.force)); !strings.Contains(got, c.want) {
 			t.Errorf("node %d, force %v: got %q, want %q", c.node, c.force, got, c.want)
 		}
 	}

@@ -199,24 +199,8 @@ func (all logDirs) replicas() map[session.ReplicaID]storedReplica {
 	return replicas
 }
 
-// registeredNodes returns the nodes that are registered, whether they are running or down, or nil if the cluster does
-// not report them.
-func registeredNodes(s *session.Session) (nodes []int32) {
-	req := kmsg.NewPtrDescribeClusterRequest()
-	req.IncludeFencedBrokers = true
-	resp, err := req.RequestWith(s.Ctx, s.Client)
-	// Versions before 2 leave out the nodes that are down.
-	if err != nil || resp.Version < 2 {
-		return nil
-	}
-	for _, b := range resp.Brokers {
-		nodes = append(nodes, b.NodeID)
-	}
-	return nodes
-}
-
 // MayBeRegistered reports whether a node is registered as a broker, or the cluster does not tell.
 func MayBeRegistered(s *session.Session, node int32) bool {
-	registered := registeredNodes(s)
+	registered := s.ListRegisteredNodes()
 	return registered == nil || slices.Contains(registered, node)
 }

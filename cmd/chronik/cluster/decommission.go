@@ -187,7 +187,7 @@ func previewRemoval(a *output.App, s *session.Session, node int32, force bool) e
 		return err
 	}
 	c := session.Change{Name: strconv.Itoa(int(node)), Result: "would be unregistered"}
-	c.Err = reassign.CheckRemoval(s.Advice, &meta, node, force)
+	c.Err = reassign.CheckRemoval(s, &meta, node, force)
 	if c.Err == nil && !reassign.MayBeRegistered(s, node) {
 		c.Err = kerr.BrokerIDNotRegistered
 	}

@@ -120,6 +120,7 @@ func transferPartitions(
 	a *output.App, s *session.Session, meta *kadm.Metadata, node, from int32, set kadm.TopicsSet, dryRun bool,
 ) error {
 	if from >= 0 {
+		remote.WarnAboutUnlistedTopics(a, s)
 		set = kadm.TopicsSet{}
 		meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
 			if p.Leader == from && from != node && slices.Contains(p.ISR, node) {

@@ -41,6 +41,9 @@ internal topics.`,
 			if err != nil {
 				return err
 			}
+			if only == "" || only == "topic" {
+				remote.WarnAboutUnlistedTopics(a, s)
+			}
 			return printOverrides(a, all)
 		}),
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/metadata"
 	"chronik.dev/chronik/broker/metadata/acl"
@@ -100,6 +101,9 @@ func (o *listOptions) run(a *output.App, s *session.Session) error {
 	groups, err := groupstate.List(s, o.states...)
 	if err != nil {
 		return s.RequestError("list the groups", err)
+	}
+	if len(groups) == 0 && !s.MayOnCluster(kmsg.ACLOperationDescribe) {
+		a.Warn("this covers only the groups that you may describe")
 	}
 	if o.protocol != "" {
 		groups = slices.DeleteFunc(groups, func(g groupstate.Listed) bool { return g.Type != o.protocol })

@@ -108,6 +108,7 @@ func previewElections(a *output.App, s *session.Session, set kadm.TopicsSet) err
 	}
 	named := set != nil
 	if !named {
+		remote.WarnAboutUnlistedTopics(a, s)
 		set = meta.Topics.TopicsSet()
 	}
 	var all []session.Change

@@ -77,6 +77,9 @@ func (o *reassignPlanOptions) run(a *output.App, s *session.Session) error {
 			return s.TopicNotFound(t)
 		}
 	}
+	if len(o.topics) == 0 {
+		remote.WarnAboutUnlistedTopics(a, s)
+	}
 	nodes, cordoned := st.UsableNodes(s)
 	for _, n := range o.onto {
 		if slices.Contains(cordoned, n) {

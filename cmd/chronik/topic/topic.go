@@ -112,6 +112,10 @@ it.`,
 					return err
 				}
 			}
+			// An application's user is used to seeing only its own topics, but an empty list suggests an empty cluster.
+			if len(lines) == 0 {
+				remote.WarnAboutUnlistedTopics(a, s)
+			}
 			return printTopics(a, lines, sizes, view.Problems(all))
 		}),
 	}

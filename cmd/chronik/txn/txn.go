@@ -93,6 +93,7 @@ func (o *listOptions) run(a *output.App, s *session.Session) error {
 	}
 	var scanErr error
 	if len(o.states) == 0 || slices.Contains(o.states, txnstate.StateHanging) {
+		remote.WarnAboutUnlistedTopics(a, s)
 		var hanging []txnstate.Open
 		if hanging, scanErr = txnstate.FindHanging(s, nil); scanErr == nil || len(hanging) > 0 {
 			for _, t := range hanging {

@@ -131,6 +131,7 @@ func Unthrottle(a *output.App, s *session.Session) error {
 }
 
 func reportUnthrottled(a *output.App, s *session.Session, all []session.Change) error {
+	WarnAboutUnlistedTopics(a, s)
 	if len(all) == 0 && a.Format == output.FormatTable {
 		return output.PrintLine(a.Out, "no topic is throttled")
 	}
