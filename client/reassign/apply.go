@@ -79,12 +79,17 @@ func Apply(s *session.Session, st *State, plan Plan, rate Rate) (r Result, err e
 
 // arrangeRemoval has the throttle removed after the reassignment. Apache Kafka cannot do that, so there the user must.
 func (r *Result) arrangeRemoval(s *session.Session, th throttle) {
+	rate := th.rate.String()
+	if slices.Contains(slices.Collect(maps.Values(th.kept)), true) {
+		rate = "at most " + rate
+	}
 	if th.requestAutoRemoval(s) != nil {
-		r.notef("throttled to %s per node; when the reassignment is over, remove the throttle: %s", th.rate,
+		r.notef("throttled to %s per node; when the reassignment is over, remove the throttle: %s", rate,
 			condition.RemoveThrottleStep.In(s.Advice))
 	} else {
-		r.notef("throttled to %s per node; the throttle is removed when the reassignment is over", th.rate)
+		r.notef("throttled to %s per node; the throttle is removed when the reassignment is over", rate)
 	}
+	r.Notes = append(r.Notes, th.notes...)
 }
 
 // ThrottleOngoing throttles the chosen reassignments in progress to rate, unless that is 0. The result has only notes.
@@ -117,7 +122,10 @@ func startThrottle(s *session.Session, st *State, plan Plan, rate Rate) (throttl
 		}
 	}
 	th := planThrottle(st, plan, rate)
-	err := th.validate(s)
+	err := th.shareNodes(s, st, plan)
+	if err == nil {
+		err = th.validate(s)
+	}
 	if err == nil {
 		if err = th.set(s); err == nil {
 			return th, nil

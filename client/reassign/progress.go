@@ -73,7 +73,7 @@ func ReadProgress(s *session.Session, moves []Ongoing) ([]Progress, error) {
 	dirs, sampledAt := describeLogDirs(s, meta.Brokers.NodeIDs(), set), time.Now()
 	o := &observation{
 		scope: s.Advice,
-		meta:  meta, registered: registeredNodes(s), problems: map[int32]operation.NodeProblems{},
+		meta:  meta, registered: s.ListRegisteredNodes(), problems: map[int32]operation.NodeProblems{},
 		stored: dirs.replicas(),
 	}
 	for node, resp := range dirs {
@@ -82,7 +82,7 @@ func ReadProgress(s *session.Session, moves []Ongoing) ([]Progress, error) {
 	responsive := slices.Collect(maps.Keys(dirs))
 	// A user who may not read the settings still sees the progress.
 	if o.throttled, _ = throttledTopics(s, set.Topics()); len(o.throttled) > 0 {
-		o.rates = readRates(s, responsive)
+		o.rates, _ = readRates(s, responsive) // after an error no rate is known, and none is shown
 	}
 	if len(o.rates) > 0 {
 		select {
@@ -99,13 +99,12 @@ func ReadProgress(s *session.Session, moves []Ongoing) ([]Progress, error) {
 }
 
 // readRates returns the rates that the nodes have.
-func readRates(s *session.Session, nodes []int32) map[rateID]int64 {
+func readRates(s *session.Session, nodes []int32) (map[rateID]int64, error) {
 	var names []string
 	for _, node := range nodes {
 		names = append(names, strconv.Itoa(int(node)))
 	}
-	// After an error no rate is known, and none is shown.
-	described, _ := describeConfigs(s, kmsg.ConfigResourceTypeBroker, names,
+	described, err := describeConfigs(s, kmsg.ConfigResourceTypeBroker, names,
 		config.LeaderThrottledRate, config.FollowerThrottledRate)
 	rates := map[rateID]int64{}
 	for i, node := range nodes {
@@ -115,7 +114,7 @@ func readRates(s *session.Session, nodes []int32) map[rateID]int64 {
 			}
 		}
 	}
-	return rates
+	return rates, err
 }
 
 func (o *observation) partition(m Ongoing) kadm.PartitionDetail {

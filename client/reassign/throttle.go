@@ -26,6 +26,9 @@ type throttle struct {
 	topics  map[string]settings
 	nodes   []int32 // the nodes that get the rate
 	running []int32 // all running nodes of the cluster
+
+	kept  map[rateID]bool // the rates that stay as they are; see shareNodes
+	notes []string        // about other reassignments
 }
 
 // planThrottle returns the throttle for the partitions of a plan that get new replicas. A topic has one list of
@@ -70,7 +73,7 @@ func planThrottle(st *State, plan Plan, rate Rate) throttle {
 
 // validate checks that the nodes accept the throttle. During a rolling upgrade, some of them may not enforce one.
 func (th throttle) validate(s *session.Session) error {
-	return setRates(s, th.running, th.nodes, th.rate, true)
+	return th.setRates(s, true)
 }
 
 // set writes the settings of the throttle.
@@ -79,7 +82,7 @@ func (th throttle) set(s *session.Session) error {
 	if err := alterTopics(s, th.validatedNode(s), th.topics); err != nil {
 		return err
 	}
-	return setRates(s, th.running, th.nodes, th.rate, false)
+	return th.setRates(s, false)
 }
 
 // validatedNode returns a node that validate has asked, or any node if all nodes of the throttle are down.
@@ -92,16 +95,21 @@ func (th throttle) validatedNode(s *session.Session) kmsg.Requestor {
 	return s.Client
 }
 
-// setRates sets both rates of the nodes, or removes them if rate is 0. It skips a node that is down if the cluster
+// setRates sets both rates of the nodes, or removes them if the rate is 0. It skips a node that is down if the cluster
 // rejects the change.
-func setRates(s *session.Session, running, nodes []int32, rate Rate, validateOnly bool) error {
+func (th throttle) setRates(s *session.Session, validateOnly bool) error {
 	value := ""
-	if rate > 0 {
-		value = strconv.FormatInt(int64(rate), 10)
+	if th.rate > 0 {
+		value = strconv.FormatInt(int64(th.rate), 10)
 	}
-	change := settings{config.LeaderThrottledRate: value, config.FollowerThrottledRate: value}
-	for _, node := range nodes {
-		if err := alterNode(s, running, node, change, validateOnly); err != nil && slices.Contains(running, node) {
+	for _, node := range th.nodes {
+		change := settings{config.LeaderThrottledRate: value, config.FollowerThrottledRate: value}
+		maps.DeleteFunc(change, func(key, _ string) bool { return th.kept[rateID{node, key}] })
+		if len(change) == 0 {
+			continue
+		}
+		err := alterNode(s, th.running, node, change, validateOnly)
+		if err != nil && slices.Contains(th.running, node) {
 			return err
 		}
 	}
@@ -147,9 +155,12 @@ func removeThrottles(s *session.Session, st *State, chosen func(topic string, va
 	}
 	// The rates are removed first, so that the command can be repeated after a failure.
 	running := st.Brokers.NodeIDs()
-	if len(changes) > 0 && len(changes) == len(throttled) {
-		nodes := slices.Concat(running, without(registeredNodes(s), running))
-		if err := setRates(s, running, nodes, 0, false); err != nil {
+	// The reassignment of a topic that the user may not describe may need them too.
+	isUnlisted := func(p ident.PartitionName) bool { return !st.Topics.Has(p.Topic) }
+	hasUnlisted := slices.ContainsFunc(slices.Collect(maps.Keys(st.Moves)), isUnlisted)
+	if len(changes) > 0 && len(changes) == len(throttled) && !hasUnlisted {
+		nodes := slices.Concat(running, without(s.ListRegisteredNodes(), running))
+		if err := (throttle{nodes: nodes, running: running}).setRates(s, false); err != nil {
 			return nil, err
 		}
 	}
