@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/broker/metadata"
@@ -158,11 +160,38 @@ func FilterHanging(s *session.Session, open []Open) ([]Open, error) {
 		set.Add(t.Topic, t.Partition)
 	}
 	stillOpen, err := ListOpen(s, set)
-	return slices.DeleteFunc(open, func(t Open) bool {
+	open = slices.DeleteFunc(open, func(t Open) bool {
 		return !slices.ContainsFunc(stillOpen, func(o Open) bool {
 			return o.PartitionName == t.PartitionName && o.Producer == t.Producer && o.FirstOffset == t.FirstOffset
 		})
-	}), err
+	})
+	if slices.ContainsFunc(open, isUnlisted) {
+		if err := checkAllIDsListed(s); err != nil {
+			return nil, err
+		}
+	}
+	return open, err
+}
+
+// checkAllIDsListed returns an error unless the user may describe every transactional ID. A coordinator omits the
+// others from its list, so that their healthy transactions look like hanging ones. Only an ACL for all IDs matches the
+// ID that is the wildcard.
+func checkAllIDsListed(s *session.Session) error {
+	req := kmsg.NewPtrDescribeTransactionsRequest()
+	req.TransactionalIDs = []string{acl.Wildcard}
+	// Any broker checks the permission before it looks for the coordinator.
+	resp, _, err := health.FirstResponse(s.Ctx, s.Client.DiscoveredBrokers(), func() kmsg.Request { return new(*req) })
+	if err == nil {
+		if !slices.ContainsFunc(resp.(*kmsg.DescribeTransactionsResponse).TransactionStates,
+			func(t kmsg.DescribeTransactionsResponseTransactionState) bool {
+				return t.ErrorCode == kerr.TransactionalIDAuthorizationFailed.Code
+			}) {
+			return nil
+		}
+		err = kerr.TransactionalIDAuthorizationFailed
+	}
+	return s.RequestError("tell whether an open transaction is hanging", err,
+		session.Needs(acl.TransactionalID, acl.Describe, acl.Wildcard)...)
 }
 
 // findOwner returns the transactional ID that t belongs to, or nil if there is none.
