@@ -197,10 +197,25 @@ func (v view) drawTopicClients(topic string, w int) []line {
 		for _, u := range all {
 			items = append(items, u.name+" ("+byteRate(&u.rate)+")")
 		}
-		return v.shortenText(v.wrapItems(label, w, completeList(items, isComplete, "no client")...), 1, w)
+		return v.shortenText(v.wrapItems(label, w, completeList(items, isComplete, v.describeNoClient())...), 1, w)
 	}
 	if len(readers) == 0 {
 		return draw("writers", writers) // the line of the groups follows
 	}
 	return append(draw("writers", writers), draw("fetchers", readers)...)
+}
+
+// describeNoClient is the text for an empty list of clients. A node forgets its clients at a restart.
+func (v view) describeNoClient() string {
+	covered := adminv1.ClientRetention.Seconds()
+	if o := v.overview(); o.Node != nil {
+		covered = min(covered, float64(o.Time-o.Node.StartedAt)/1000)
+	}
+	for _, n := range v.polls.Last.Nodes {
+		if n.UptimeSeconds == nil {
+			return "no client of the nodes that respond"
+		}
+		covered = min(covered, *n.UptimeSeconds)
+	}
+	return "no client in the last " + formatDuration(covered)
 }

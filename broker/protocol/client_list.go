@@ -54,5 +54,6 @@ func (s *Server) listClients(_ context.Context, wanted operation.ClientSelection
 			result.Clients = append(result.Clients, c)
 		}
 	}
+	result.CoveredMS = new(s.clients.covered(s.started, time.Now()).Milliseconds())
 	return result, nil
 }

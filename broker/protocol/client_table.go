@@ -17,10 +17,10 @@ import (
 
 const (
 	maxClientEntries   = 2000
-	maxHostEntries     = 500              // further entries, each for all clients of a user and host
-	fairClientEntries  = 100              // of one user and host; see evictForLocked
-	maxClientNameBytes = 200              // of each text in a clientKey
-	clientRetention    = 10 * time.Minute // how long a client stays listed after its last connection has closed
+	maxHostEntries     = 500 // further entries, each for all clients of a user and host
+	fairClientEntries  = 100 // of one user and host; see evictForLocked
+	maxClientNameBytes = 200 // of each text in a clientKey
+	clientRetention    = adminv1.ClientRetention
 )
 
 // clientKey identifies a client. The zero value stands for all clients that did not fit into the table.
@@ -67,6 +67,8 @@ type clientTable struct {
 	entries map[clientKey]*clientEntry
 	owned   map[clientKey]int // the number of entries, by clientKey.owner
 	idle    list.List         // of *clientEntry, in the order in which they disconnected
+	// forgotten is the latest time at which a client that was evicted had a connection.
+	forgotten time.Time
 }
 
 // connect adds a connection to a client's entry. If the table is full, the client replaces one that has disconnected,
@@ -105,15 +107,30 @@ func (t *clientTable) connect(key clientKey, address string, now time.Time) *cli
 func (t *clientTable) evictForLocked(newcomer clientKey) bool {
 	for at := t.idle.Front(); at != nil; at = at.Next() {
 		if e := at.Value.(*clientEntry); t.owned[e.key.owner()] > fairClientEntries {
-			t.removeLocked(e)
+			t.forgetLocked(e)
 			return true
 		}
 	}
 	if t.idle.Len() == 0 || t.owned[newcomer.owner()] > fairClientEntries {
 		return false
 	}
-	t.removeLocked(t.idle.Front().Value.(*clientEntry))
+	t.forgetLocked(t.idle.Front().Value.(*clientEntry))
 	return true
+}
+
+// forgetLocked removes a client before its time.
+func (t *clientTable) forgetLocked(e *clientEntry) {
+	if e.disconnected.After(t.forgotten) {
+		t.forgotten = e.disconnected
+	}
+	t.removeLocked(e)
+}
+
+// covered returns the period before now of which the table has all clients.
+func (t *clientTable) covered(started, now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return min(clientRetention, now.Sub(started), now.Sub(t.forgotten))
 }
 
 // disconnect removes a connection from an entry, which may be nil.

@@ -108,6 +108,9 @@ func TestFloodOfClientIDsKeepsOtherClients(t *testing.T) {
 		t.Errorf("the table has %d entries, and %v for the other client; want at most %d, with that client",
 			len(table.entries), table.entries[job], maxClientEntries+1)
 	}
+	if got := table.covered(now.Add(-time.Hour), now.Add(time.Minute)); got != time.Minute {
+		t.Errorf("a minute after it has evicted clients, the table claims to cover %v, want a minute", got)
+	}
 }
 
 func TestClientRates(t *testing.T) {

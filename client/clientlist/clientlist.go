@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"chronik.dev/chronik/broker/api/adminv1"
+	"chronik.dev/chronik/broker/api/condition"
 	"chronik.dev/chronik/broker/api/operation"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/internal/humanize"
@@ -25,6 +27,8 @@ type List struct {
 	Clients []adminv1.ClusterClient
 	// Unknown has the reasons for which clients may be missing, and rates may be too low.
 	Unknown []string
+
+	unknownNow []string // those of the reasons that also concern the clients that are connected
 }
 
 // Read asks each node for its clients. It fails only if no node responds. For a selected topic, the byte rates of a
@@ -54,7 +58,36 @@ func Read(s *session.Session, wanted operation.ClientSelection) (List, error) {
 	for _, err := range errs {
 		l.Unknown = append(l.Unknown, err.Error())
 	}
+	l.unknownNow = l.Unknown
+	down := slices.DeleteFunc(s.ListRegisteredNodes(), func(n int32) bool {
+		return slices.Contains(brokers.NodeIDs(), n)
+	})
+	l.Unknown = slices.Concat(l.Unknown, explainForgotten(nodes, down))
 	return l, nil
+}
+
+// explainForgotten returns why clients that have disconnected within adminv1.ClientRetention may be missing.
+func explainForgotten(nodes []adminv1.NodeClients, down []int32) (reasons []string) {
+	var old, forgetful []int32
+	covered := adminv1.ClientRetention
+	for _, n := range nodes {
+		if n.CoveredMS == nil {
+			old = append(old, n.Node)
+		} else if period := time.Duration(*n.CoveredMS) * time.Millisecond; period < adminv1.ClientRetention {
+			forgetful = append(forgetful, n.Node)
+			covered = min(covered, period)
+		}
+	}
+	add := func(ids []int32, format string) {
+		if slices.Sort(ids); len(ids) > 0 {
+			reasons = append(reasons, fmt.Sprintf(format, condition.NameNodes(ids)))
+		}
+	}
+	add(forgetful, "clients before the last "+humanize.Duration(covered.Seconds())+" may be missing, because of a "+
+		"recent start or a full list of %s")
+	add(down, "the recent clients of %s are unknown, because a node that is down cannot be asked")
+	add(old, "until the upgrade of %s, it is unknown whether a restart has removed clients from the list")
+	return reasons
 }
 
 // selectClients removes the clients of which the nodes could not tell whether they are selected, and sorts the others.
@@ -100,8 +133,8 @@ func (l List) Connected() (all []adminv1.ClusterClient, err error) {
 			all = append(all, c)
 		}
 	}
-	if len(l.Unknown) > 0 {
-		err = errors.New(l.Unknown[0])
+	if len(l.unknownNow) > 0 {
+		err = errors.New(l.unknownNow[0])
 	}
 	return all, err
 }

@@ -7,7 +7,7 @@ import (
 
 func TestClientsAreSummedOverNodes(t *testing.T) {
 	on := func(node int32, a *ClientActivity) NodeClients {
-		return NodeClients{node, []Client{{ClientID: "app", Activity: a}}}
+		return NodeClients{Node: node, Clients: []Client{{ClientID: "app", Activity: a}}}
 	}
 	first := &ClientActivity{
 		Throttled: 0.5, FailedLogins: 1, Topics: []ClientTopic{{"a", 1, 0, 1, 0}, {"b", 1, 0, 1, 0}},

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"chronik.dev/chronik/broker/api/stats"
 )
@@ -15,6 +16,8 @@ const (
 	UnknownUser = "(unknown user)"
 	// OtherClientIDs is the client ID of an entry that is the sum of several clients of one user and host.
 	OtherClientIDs = "*"
+	// ClientRetention is how long a client stays listed after its last connection has closed.
+	ClientRetention = 10 * time.Minute
 )
 
 // Client is the sum of this node's connections that have the same principal, client ID, host, listener and software.
@@ -82,6 +85,9 @@ type ClientTopic struct {
 type NodeClients struct {
 	Node    int32    `json:"node_id"`
 	Clients []Client `json:"clients"`
+	// CoveredMS is for how long the node has forgotten no client, up to ClientRetention. It forgets all at a restart,
+	// and some when its table is full. It is nil if a rolling upgrade has not reached the node.
+	CoveredMS *int64 `json:"covered_ms,omitempty"`
 }
 
 // ClusterClient is a client of a node, or its sum over the nodes of a cluster.

@@ -102,7 +102,7 @@ func TestWhoFloods(t *testing.T) {
 			w.Fatalf("the clients of analytics are\n%s\nwant only tracker", out)
 		}
 		c.expect("topic describe clicks --traffic", `^written by:\n  tracker \(user analytics at \S+\): \S+ KiB/s\n`+
-			`read by:\n  report \(user shop at \S+\): \S+ KiB/s\ngroups: reports$`)
+			`read by:\n  report \(user shop at \S+\): \S+ KiB/s\n  incomplete: .*recent start.*\ngroups: reports$`)
 		c.expect("top --once --screen clients", `tracker .*clicks .* \d{2,3} %`)
 
 		// A node that does not respond makes the list incomplete, and not shorter.
@@ -209,7 +209,7 @@ func TestHotKeys(t *testing.T) {
 	t.Parallel()
 	clitest.Run(t, 1, func(w *world.World) {
 		c := startSharedCluster(w, 1)
-		c.expect("topic describe clicks --traffic", "^hot keys: none, the topic is empty", "^written by: no client")
+		c.expect("topic describe clicks --traffic", "^hot keys: none, the topic is empty", "^written by: unknown")
 		producer := c.Client(kgo.DefaultProduceTopic("clicks"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		send := func(partition int32, count int, keyOf func(i int) []byte) {
 			var records []*kgo.Record
