@@ -67,8 +67,8 @@ func CompareKafka(fsys vfs.FS, paths []string, live bool) (*Comparison, error) {
 		members = append(members, m)
 		c.Members = append(c.Members, m.describe())
 		if !m.log.Complete {
-			c.Unchecked = append(c.Unchecked, "the metadata of "+path+", whose log is empty or damaged; only its intact "+
-				"entries are compared")
+			c.Unchecked = append(c.Unchecked, "the metadata of "+path+", whose log is empty or damaged; only its "+
+				"intact entries are compared")
 		}
 	}
 	slices.Sort(offsets)

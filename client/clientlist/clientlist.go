@@ -79,7 +79,8 @@ func explainForgotten(nodes []adminv1.NodeClients, down []int32) (reasons []stri
 		}
 	}
 	add := func(ids []int32, format string) {
-		if slices.Sort(ids); len(ids) > 0 {
+		if len(ids) > 0 {
+			slices.Sort(ids)
 			reasons = append(reasons, fmt.Sprintf(format, condition.NameNodes(ids)))
 		}
 	}
