@@ -31,6 +31,8 @@ const (
 	Denied      = 13
 	Timeout     = 14
 	Version     = 15
+	Drift       = 16
+	Incomplete  = 17
 )
 
 // Error is an error with an exit code. If Err is nil no message is printed, because the command has already reported

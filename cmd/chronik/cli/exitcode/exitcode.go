@@ -27,9 +27,6 @@ import (
 	"chronik.dev/chronik/repair/executor"
 )
 
-// Drift is the exit code of `chronik cluster apply` for a cluster that differs from the files.
-const Drift = exit.Version + 1
-
 // exitTable describes the exit codes for `chronik help exit-codes`.
 var exitTable = []struct {
 	code    int
@@ -59,7 +56,8 @@ var exitTable = []struct {
 	{exit.Denied, "permission denied, or authentication failed"},
 	{exit.Timeout, "timed out"},
 	{exit.Version, "unknown format version: written by a newer version of chronik"},
-	{Drift, "drift: the cluster differs from the files of 'chronik cluster apply'"},
+	{exit.Drift, "drift: the cluster differs from the files of 'chronik cluster apply'"},
+	{exit.Incomplete, "incomplete: the command has done what it could, and the message counts what is missing"},
 }
 
 // exitCauses maps errors to exit codes. An error can wrap several of them. The first match wins, so the order matters.

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"chronik.dev/chronik/client/definitions"
-	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
@@ -111,7 +110,7 @@ func (o *applyOptions) carryOut(a *output.App, r *result) error {
 	case !r.Drift:
 		return nil
 	case !o.apply:
-		return exit.Errorf(exitcode.Drift, "the cluster differs from the files in %s",
+		return exit.Errorf(exit.Drift, "the cluster differs from the files in %s",
 			humanize.Count(len(r.Changes)+len(r.Conflicts), "point"))
 	case len(r.Conflicts) > 0:
 		return exit.Refusedf("the plan has %s, so nothing was changed", humanize.Count(len(r.Conflicts), "conflict"))
