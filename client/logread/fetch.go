@@ -21,6 +21,9 @@ const (
 	downloadPause          = 50 * time.Millisecond
 )
 
+// errThrottled means that a broker has withheld the records of a fetch.
+var errThrottled = errors.New("the client has exceeded its quota")
+
 // Fetch fetches raw record batches from the partition's leader, starting at the given offset. committed selects the
 // isolation level read_committed. A result without batches or an error code means that no batch follows the offset.
 func Fetch(
@@ -88,7 +91,11 @@ func fetchOnce(
 		return nil, err
 	}
 	resp, ok := response.(*kmsg.FetchResponse)
-	if !ok || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+	isComplete := ok && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1
+	if ok && resp.ThrottleMillis > 0 && (!isComplete || len(resp.Topics[0].Partitions[0].RecordBatches) == 0) {
+		return nil, errThrottled
+	}
+	if !isComplete {
 		return nil, errors.New("the fetch response does not include this partition")
 	}
 	return &resp.Topics[0].Partitions[0], nil

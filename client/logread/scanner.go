@@ -35,11 +35,23 @@ func (sc *Scanner) Scan(partition int32, from, end int64, visit func(*Record) bo
 	return r.scan(partition, from, end, visit)
 }
 
-// fetch tries until the session's timeout expires. The topic keeps its ID, so that it is not confused with a new one of
-// the same name.
+// ScanAll calls visit for the records from offset from up to end, until that returns false.
+func (sc *Scanner) ScanAll(partition int32, from, end int64, visit func(*Record) bool) (err error) {
+	for wantsMore := true; wantsMore && from < end && err == nil; {
+		from, err = sc.Scan(partition, from, end, func(r *Record) bool {
+			wantsMore = visit(r)
+			return wantsMore
+		})
+	}
+	return err
+}
+
+// fetch tries until the session's timeout expires. The delay by a quota does not count. The topic keeps its ID, so that
+// it is not confused with a new one of the same name.
 func (sc *Scanner) fetch(partition int32, offset int64, committed bool) (*kmsg.FetchResponseTopicPartition, error) {
+	sc.session.AwaitQuota()
 	ctx, cancel := sc.session.FreshContext()
-	defer cancel()
+	defer func() { cancel() }()
 	name := sc.topic.Topic
 	for {
 		fetched, err := Fetch(ctx, sc.session.Client, sc.topic, partition, offset, committed)
@@ -48,6 +60,12 @@ func (sc *Scanner) fetch(partition int32, offset int64, committed bool) (*kmsg.F
 		}
 		if err == nil {
 			return fetched, nil
+		}
+		if errors.Is(err, errThrottled) {
+			cancel()
+			sc.session.AwaitQuota()
+			ctx, cancel = sc.session.FreshContext()
+			continue
 		}
 		code, hasCode := errors.AsType[*kerr.Error](err)
 		if (hasCode && !code.Retriable) || !tick.Sleep(ctx, leaderPause) {

@@ -54,6 +54,9 @@ func PositionAtTime(t time.Time) Position {
 	return Position{atTime, max(t.UnixMilli(), 0)}
 }
 
+// IsOffset reports whether p names an offset.
+func (p Position) IsOffset() bool { return p.kind == atOffset }
+
 // IsBefore reports whether p and other are of the same kind, and p is the earlier one.
 func (p Position) IsBefore(other Position) bool {
 	if p.kind == beforeEnd {

@@ -56,6 +56,7 @@ type Session struct {
 	offlineByTopic map[string][]health.OfflineReplica // cache of explainOffline
 	// hasBlockedPartition means that the retries of ListOffsets were in vain. Forks share it.
 	hasBlockedPartition *atomic.Bool
+	throttle            *throttle
 }
 
 // Close cancels the session's context and closes its client.
@@ -112,9 +113,10 @@ func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 		}
 		return c.Timeout
 	}
+	throttle := &throttle{}
 	opts = append([]kgo.Opt{
 		kgo.SeedBrokers(seeds...), kgo.ClientID("chronik"), kgo.RetryTimeoutFn(retryTimeout),
-		kgo.SoftwareNameAndVersion("chronik", c.SoftwareVersion), allowOperations(),
+		kgo.SoftwareNameAndVersion("chronik", c.SoftwareVersion), allowOperations(), kgo.WithHooks(throttle),
 	}, append(c.Dialer.Options(min(dialTimeout, c.Timeout)), opts...)...)
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
@@ -123,7 +125,7 @@ func Open(ctx context.Context, c Config, opts ...kgo.Opt) (*Session, error) {
 	s := &Session{
 		Client: client, Admin: kadm.NewClient(client), Address: c.Address, Dialer: c.Dialer, parent: ctx,
 		timeout: c.Timeout, startAdvice: c.StartAdvice, contextName: c.ContextName, Advice: advice.FromContext(ctx),
-		hasBlockedPartition: hasBlockedPartition,
+		hasBlockedPartition: hasBlockedPartition, throttle: throttle,
 	}
 	s.Ctx, s.Cancel = context.WithTimeout(ctx, c.Timeout)
 	s.Admin.SetTimeoutMillis(int32(min(c.Timeout.Milliseconds(), 1<<30)))
