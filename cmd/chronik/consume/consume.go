@@ -14,6 +14,7 @@ import (
 	"chronik.dev/chronik/client/logread"
 	"chronik.dev/chronik/client/recordtext"
 	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/client/txnstate"
 	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
@@ -65,7 +66,8 @@ group, which starts at the end of the topic unless its share.auto.offset.reset s
 
 --from and --until are ` + remote.PositionHelp + `.
 A time stands for the first record at or after that time. --until stops each partition before that
-position, or at its present end if that comes first.
+position, or at its present end if that comes first. If an open transaction blocks committed records
+before that position for 10 s, the command prints the records before it, and exits with 17.
 
 --key, --key-regex, --value, --value-regex, --header and --where select records; a record must match
 all that are given. The command still reads every record, and --count counts those that match.
@@ -184,7 +186,7 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 		return err
 	}
 	outages.Enable()
-	c := &consumer{o: o, topic: topic, next: begin, end: end, outages: outages, session: s}
+	c := &consumer{o: o, topic: topic, next: begin, end: end.Ends, outages: outages, session: s}
 	if o.schemas.Decode {
 		if err := c.enableDecoding(ctx, a); err != nil {
 			return err
@@ -192,6 +194,11 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 	}
 	closeOutput := c.openOutput(a, format)
 	failure := c.runUntilPipeCloses(ctx, s.Address, opts, position)
+	if failure == nil && c.reason == "end" && end.CountBlocked() > 0 {
+		c.reason = "transaction"
+		failure = exit.Errorf(exit.Incomplete, "stopped before the end: %s; or pass --isolation uncommitted",
+			end.DescribeBlocked(s, topic))
+	}
 	if err := closeOutput(); err != nil {
 		return err
 	}
@@ -209,6 +216,7 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 func (o *consumeOptions) validate() (session.Position, *recordtext.Format, error) {
 	now := time.Now()
 	position, err := remote.ParsePosition("--from", o.from, now)
+	o.end = session.EndPosition()
 	if err == nil && o.until != "" {
 		o.untilEnd = true
 		if o.end, err = remote.ParsePosition("--until", o.until, now); err == nil && o.end.IsBefore(position) {
@@ -284,19 +292,29 @@ func (o *consumeOptions) resolveStart(
 // resolveEnd returns the offset before which --until or --until-end stops in each partition of begin.
 func (o *consumeOptions) resolveEnd(
 	s *session.Session, topic string, begin map[int32]session.OffsetRange, committed bool,
-) (map[int32]int64, error) {
-	end := map[int32]int64{}
-	for p, b := range begin {
-		end[p] = b.End
-	}
-	if o.until == "" {
+) (*txnstate.Readable, error) {
+	end := &txnstate.Readable{Ends: map[int32]int64{}}
+	if !o.untilEnd {
 		return end, nil
 	}
-	limits, err := s.ResolveInPartitions(o.end, committed, topic, o.partitions)
-	for p := range end {
-		end[p] = min(end[p], limits[p].Offset)
+	limits, err := s.ResolveInPartitions(o.end, false, topic, o.partitions)
+	if err != nil {
+		return nil, err
 	}
-	return end, err
+	ranges, isStable := map[int32]txnstate.Range{}, true
+	for p, b := range begin {
+		end.Ends[p] = min(limits[p].End, limits[p].Offset)
+		ranges[p] = txnstate.Range{First: max(b.Offset, b.Start), End: end.Ends[p]}
+		isStable = isStable && end.Ends[p] <= b.End
+	}
+	if isStable || !committed {
+		return end, nil
+	}
+	all, err := s.LookupTopics(topic)
+	if err != nil {
+		return nil, err
+	}
+	return txnstate.FindReadable(s, all[topic], ranges)
 }
 
 // resetStep returns the command that gives the group a new offset in a partition.

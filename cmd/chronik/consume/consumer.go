@@ -54,7 +54,7 @@ type consumer struct {
 type consumeSummary struct {
 	Records int64  `json:"records"`
 	Skipped int64  `json:"skipped,omitempty"` // by a filter
-	Ended   string `json:"ended"`             // count, end, timeout, interrupt or failure
+	Ended   string `json:"ended"`             // count, end, transaction, timeout, interrupt or failure
 
 	Undecoded int64             `json:"undecoded,omitempty"` // with --decode, including skipped records
 	Undecided logread.Undecided `json:"undecided,omitzero"`  // the skipped records on which --where has failed
