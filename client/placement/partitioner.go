@@ -100,6 +100,14 @@ func (p *Partitioner) hashes(key []byte) bool {
 	return p.hash != nil && (len(key) > 0 || !p.spreadsEmpty)
 }
 
+// Place returns the partition of a key, out of n. It returns false if the key does not decide the partition.
+func (p *Partitioner) Place(key []byte, n int) (partition int32, isKeyed bool) {
+	if !p.hashes(key) {
+		return 0, false
+	}
+	return int32(p.partitionOf(&kgo.Record{Key: key}, n)), true
+}
+
 // These records stand in for others. They are only read.
 var withNullKey, withEmptyKey = &kgo.Record{}, &kgo.Record{Key: []byte{}}
 

@@ -22,12 +22,19 @@ type Placer struct {
 	Topic string
 	// Named is the partitioner that the user has chosen with --partitioner, or nil.
 	Named *Partitioner
+	// Earlier is the partitioner of an earlier run, or nil. It is chosen unless the keys of the topic fit only another.
+	Earlier *Partitioner
 	// KeepsPartitions sends copies to the partitions that they name. IgnoresPartitions does that for no record.
 	KeepsPartitions, IgnoresPartitions bool
+	// SourcePartitions is the number of partitions of the topic that copies come from, or 0 if it is unknown.
+	SourcePartitions int
 	// Upcoming yields the record that is being prepared, and those after it that are at hand. It may be nil.
 	Upcoming iter.Seq[*kgo.Record]
-	// Warn is told when the partitioner of the topic's producers cannot be found out.
+	// Warn is told when the partitioner of the topic's producers cannot be found out, and Java's is used instead. If it
+	// is nil, the records are refused.
 	Warn func(lines ...string)
+	// SkipsOrder means that the caller checks the order of each key's records.
+	SkipsOrder bool
 
 	session    *session.Session
 	partitions int          // of the topic; 0 if unknown
@@ -47,7 +54,8 @@ func (r Refusal) Unwrap() error { return r.error }
 
 func refusef(format string, args ...any) error { return Refusal{exit.Refusedf(format, args...)} }
 
-const askForPartitioner = "pass --partitioner with java, librdkafka or sarama"
+const askForPartitioner = "pass --partitioner with java, librdkafka or sarama, or with random if the producers " +
+	"ignore keys"
 
 // Start reads the client properties of the session. partitions is that of the topic, or 0 if it is unknown.
 func (p *Placer) Start(s *session.Session, partitions int) {
@@ -95,7 +103,7 @@ func (p *Placer) Prepare(r *kgo.Record) error {
 			p.isDecided = true
 			p.err = p.choose()
 		}
-		if p.err == nil && isMoved && !p.IgnoresPartitions && p.order.isStale(r) {
+		if p.err == nil && isMoved && !p.IgnoresPartitions && !p.SkipsOrder && p.order.isStale(r) {
 			return refusef("a newer record of this key came from another partition of the source, so the older one " +
 				"would replace it; pass --keep-partitions, sort the input by time, or accept that with " +
 				"--ignore-partitions")
@@ -150,26 +158,33 @@ func (p *Placer) decide(sv *survey) (*Partitioner, error) {
 		return nil, nil
 	case p.configured != nil:
 		return p.configured, p.checkConfigured(sv)
+	case p.Earlier != nil && p.Earlier.hash != nil && sv.fits(p.Earlier, sv.partitions):
+		return p.Earlier, nil
 	case keys > 0:
-		found := sv.findInTarget(defaults, sv.partitions)
-		if found == nil && keys >= minKeys {
-			return nil, refusef("the latest %d keys of topic %s fit no single partitioner that chronik knows, as after "+
-				"partitions were added several times, so a record could miss the partition of its key; %s, or name "+
-				"the partitions with --partition or --keep-partitions", keys, p.Topic, askForPartitioner)
-		}
-		if found != nil && found != java && sv.mayFitByChance(sv.partitions) {
-			p.warnOfGuess("it has too few keys, which fit " + found.Name)
-			return java, nil
-		}
-		return cmp.Or(found, java), nil
+		return p.detect(sv)
 	case sv.isDenied:
-		p.warnOfGuess("this user may not read it")
-		return java, nil
+		return p.guess("this user may not read it")
 	case sv.isPartial:
-		p.warnOfGuess("some of its partitions do not respond")
-		return java, nil
+		return p.guess("some of its partitions do not respond")
 	}
 	return p.inherit()
+}
+
+// detect returns the partitioner that fits the keys of a survey.
+func (p *Placer) detect(sv *survey) (*Partitioner, error) {
+	switch found := sv.findInTarget(defaults, sv.partitions); {
+	case found == nil && len(sv.records) >= minKeys:
+		return nil, refusef("the latest %d keys of topic %s fit no single partitioner that chronik knows, so a record "+
+			"could miss the partition of its key. Its producers may ignore keys or use several partitioners, or "+
+			"partitions were added several times; %s, or keep the partitions with --keep-partitions",
+			len(sv.records), p.Topic, askForPartitioner)
+	case found == nil:
+		return p.guess("its few keys fit none that chronik knows")
+	case found != java && sv.mayFitByChance(sv.partitions):
+		return p.guess("it has too few keys, which fit " + found.Name)
+	default:
+		return found, nil
+	}
 }
 
 // checkConfigured returns an error if the topic's records clearly have another partitioner than the properties file.
@@ -197,6 +212,11 @@ func (p *Placer) inherit() (*Partitioner, error) {
 			}
 		}
 	}
+	if p.SourcePartitions > 0 {
+		if found := source.findInTarget(defaults, p.SourcePartitions); found != nil {
+			return found, nil
+		}
+	}
 	if len(source.records) < minKeys {
 		return java, nil
 	}
@@ -208,7 +228,12 @@ func (p *Placer) inherit() (*Partitioner, error) {
 	return cmp.Or(found, java), nil
 }
 
-func (p *Placer) warnOfGuess(reason string) {
-	p.Warn(fmt.Sprintf("the partitioner of topic %s is unknown, because %s. Keys are placed as by Java's client; to "+
-		"choose, %s", p.Topic, reason, askForPartitioner))
+// guess is for a topic that has records, and whose partitioner is unknown for the given reason.
+func (p *Placer) guess(reason string) (*Partitioner, error) {
+	unknown := fmt.Sprintf("the partitioner of topic %s is unknown, because %s", p.Topic, reason)
+	if p.Warn == nil {
+		return nil, refusef("%s; %s", unknown, askForPartitioner)
+	}
+	p.Warn(unknown + ". Keys are placed as by Java's client; to choose, " + askForPartitioner)
+	return java, nil
 }

@@ -1,136 +1,141 @@
 package recordcopy
 
 import (
-	"fmt"
+	"bytes"
+	"encoding/json"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
-	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"chronik.dev/chronik/client/dataloss"
-	"chronik.dev/chronik/client/kafkatext"
-	"chronik.dev/chronik/client/recordtext"
-	"chronik.dev/chronik/client/settings"
+	"chronik.dev/chronik/client/placement"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )
 
-// Limits on the size of a batch, in bytes.
-const (
-	defaultBatchBytes = 1000012  // below Kafka's default of max.message.bytes
-	maxBatchBytes     = 90 << 20 // below Kafka's default of socket.request.max.bytes
-)
-
-// targetLimits is what the settings of the target mean for a copy.
-type targetLimits struct {
-	retention  dataloss.Target
-	batchBytes int32
-	needsKeys  bool
+// checkedPass is a pass that sends nothing.
+type checkedPass struct {
+	*pass
+	keys  *keyTable
+	moved int64 // the records whose key an earlier run would have put elsewhere
 }
 
-// readSettings returns the effective settings of a topic. They are empty if the user may not read them.
-func readSettings(e *Endpoint, topic string) map[string]string {
-	e.RenewTimeout()
-	all, _ := settings.Describe(e.Session, settings.Target{Kind: settings.Topic, Name: topic})
-	effective := map[string]string{}
-	for _, entry := range all {
-		effective[entry.Key] = kafkatext.OrEmpty(entry.Value)
-	}
-	return effective
-}
-
-func isCompacted(effective map[string]string) bool {
-	return strings.Contains(effective["cleanup.policy"], "compact")
-}
-
-func (c *Copy) readLimits() targetLimits {
-	effective := readSettings(&c.Target, c.Target.Topic)
-	limits := targetLimits{dataloss.NewTarget(effective), defaultBatchBytes, isCompacted(effective)}
-	if size, err := strconv.ParseInt(effective["max.message.bytes"], 10, 32); err == nil && size > 0 {
-		limits.batchBytes = int32(min(size, maxBatchBytes))
-	}
-	return limits
-}
-
-// next returns the next record, ready to be sent, or nil at the end of the run.
-func (p *pass) next() (*kgo.Record, error) {
-	if p.Count > 0 && p.summary.Records >= p.Count {
-		return nil, nil
-	}
-	r, err := p.reader.next(func(done, total int64) { p.ShowProgress(p.verb, int(done), int(total), "offset") })
-	if r == nil {
+// check completes the plan. It fails if the run would cause a shortfall that the user has not accepted.
+func (c *Copy) check() (*Summary, error) {
+	p, err := c.passUntilDecided()
+	if err != nil {
 		return nil, err
 	}
-	partition, offset := r.Partition, r.Offset
-	if err := p.prepare(r); err != nil {
-		return nil, fmt.Errorf("offset %d of %s-%d: %w", offset, p.Source.Topic, partition, err)
+	if err := c.checkTotals(p.pass); err != nil {
+		return nil, err
 	}
-	size := int64(sizeOf(r))
-	p.summary.Records++
-	p.summary.Bytes += size
-	p.summary.Partitions[r.Partition]++
-	p.bytes[r.Partition] += size
-	return r, nil
-}
-
-func sizeOf(r *kgo.Record) int {
-	size := len(r.Key) + len(r.Value)
-	for _, h := range r.Headers {
-		size += len(h.Key) + len(h.Value)
-	}
-	return size
-}
-
-// prepare turns a record of the source into one of the target, or returns why it must not be sent.
-func (p *pass) prepare(r *kgo.Record) error {
-	// The placer needs the original timestamp.
-	if err := p.placer.Prepare(r); err != nil {
-		return err
-	}
-	partitions := len(p.Target.detail.Partitions)
-	if r.Partition == recordtext.AnyPartition {
-		if !p.choose.RequiresConsistency(r) {
-			p.choose.(kgo.TopicPartitionerOnNewBatch).OnNewBatch() // so that such records are spread
+	c.noteShortfall(Undecided, p.reader.undecided.Records, "the expression fails on %s, first at %s, so it is unknown "+
+		"whether to copy them; make it decide, as in 'try (EXPRESSION) catch false'",
+		humanize.Count(p.reader.undecided.Records, "record"), p.reader.undecided.First)
+	c.noteShortfall(Split, p.moved, "%s would go to another partition of %s than earlier runs have chosen for their "+
+		"keys, because the partitioner or the number of partitions has changed; use the earlier ones, or copy to a "+
+		"new topic", humanize.Count(p.moved, "record"), c.Target.Topic)
+	for _, compare := range []func(*keyTable) error{c.compareWithCovered, c.compareWithTarget} {
+		if err := compare(p.keys); err != nil {
+			return nil, err
 		}
-		r.Partition = int32(p.choose.Partition(r, partitions))
 	}
-	r.Topic = p.Target.Topic
-	if int(r.Partition) >= partitions {
-		return exit.Refusedf("topic %s has no partition %d; add partitions, or omit --keep-partitions", r.Topic,
-			r.Partition)
+	if err := c.checkReaders(); err != nil {
+		return nil, err
 	}
-	if p.NewTimestamps {
-		r.Timestamp = time.Time{}
-	} else if err := p.checkTimestamp(r); err != nil {
-		return err
+	if err := refuse(c.plan.shortfalls); err != nil {
+		return nil, err
 	}
-	const batchFraming, headerFraming = 100, 10 // upper bounds, in bytes
-	switch size := sizeOf(r) + batchFraming + headerFraming*len(r.Headers); {
-	case size > int(p.limits.batchBytes):
-		raise := p.Target.Advice.Command("topic alter", r.Topic).Flag("--set", fmt.Sprint("max.message.bytes=", size))
-		return exit.Refusedf("the record needs a batch of %s before compression, which exceeds the limit of topic %s; "+
-			"raise it with %s", humanize.Size(int64(size)), r.Topic, raise.Quoted())
-	case r.Key == nil && p.limits.needsKeys:
-		return exit.Refusedf("the record has no key, which the compacted topic %s requires; to leave such records "+
-			"out, pass --key-regex ''", r.Topic)
+	c.plan.holes, c.plan.largest = p.reader.holes, p.largest
+	if earlier := c.plan.earlier; earlier.MayLackTombstones || (p.reader.holes > 0 && len(earlier.Producers) > 0) {
+		if err := c.findStaleKeys(earlier.Producers); err != nil {
+			return nil, err
+		}
 	}
-	return nil
+	c.plan.partitioner = placement.Find(p.placer.Chosen())
+	after, err := json.Marshal(p.advance(c.plan.earlier))
+	c.plan.isNeeded = p.summary.Records > 0 || !bytes.Equal(after, c.plan.stored)
+	return p.summarize(), err
 }
 
-func (p *pass) checkTimestamp(r *kgo.Record) error {
-	// The client library counts nanoseconds, which overflow before 1677 and after 2262.
-	if !time.Unix(0, r.Timestamp.UnixNano()).Equal(r.Timestamp) {
-		return exit.Refusedf("the timestamp %d is not a plausible time in milliseconds; pass --new-timestamps",
-			r.Timestamp.UnixMilli())
+// passUntilDecided passes over the records, which is enough once unless the first pass raises a question.
+func (c *Copy) passUntilDecided() (*checkedPass, error) {
+	for keepsAll := false; ; {
+		p, err := c.passOnce(keepsAll)
+		if err != nil {
+			return nil, err
+		}
+		if p.keys.isPartial {
+			if keepsAll, err = c.needsAllKeys(p.keys); err != nil {
+				return nil, err
+			} else if keepsAll {
+				continue
+			}
+		}
+		if isObsolete, err := c.checkDoubts(p.reader.doubted); !isObsolete {
+			return p, err
+		}
 	}
-	if why := p.limits.retention.CheckAge(r.Timestamp, time.Now()); why != "" && !p.AcceptsDeletion {
-		return exit.Refusedf("topic %s %s; pass --new-timestamps or a later --from, or accept that with --yes", r.Topic,
-			why)
+}
+
+func (c *Copy) passOnce(keepsAllKeys bool) (*checkedPass, error) {
+	p := &checkedPass{pass: c.newPass("checked"), keys: newKeyTable(keepsAllKeys, c.mergesPartitions())}
+	placements := c.plan.listPlacements()
+	for {
+		r, err := p.next()
+		if r.Record == nil {
+			return p, err
+		}
+		if r.Key == nil {
+			continue
+		}
+		if err := p.keys.add(r); err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(placements, func(k keyPlacement) bool { return p.isMoved(r, k) }) {
+			p.moved++
+		}
 	}
-	return nil
+}
+
+// mergesPartitions reports whether the records of a key in several partitions of the source go to one of the target.
+func (c *Copy) mergesPartitions() bool {
+	return !c.KeepsPartitions && len(c.Source.detail.Partitions) > 1
+}
+
+// listPlacements returns how this copy and its relatives have placed keys in the target, beginning with the latest way.
+func (l *lineage) listPlacements() (all []keyPlacement) {
+	add := func(p *progress) {
+		for _, k := range append([]keyPlacement{p.keyPlacement}, p.OtherPlacements...) {
+			isAccepted := slices.Contains(l.earlier.AcceptedPlacements, k) && k != l.earlier.keyPlacement
+			if k != (keyPlacement{}) && !isAccepted && !slices.Contains(all, k) {
+				all = append(all, k)
+			}
+		}
+	}
+	add(l.earlier)
+	for _, r := range l.relatives {
+		if len(r.sure) > 0 || (r.isDoubted && !slices.Contains(l.dismissed, r.key)) {
+			add(r.progress)
+		}
+	}
+	return all
+}
+
+// isMoved reports whether an earlier placement would have chosen another partition for a record.
+func (p *pass) isMoved(r outgoing, earlier keyPlacement) bool {
+	partitions := earlier.TargetPartitions
+	if partitions == 0 {
+		partitions = len(p.Target.detail.Partitions)
+	}
+	switch partitioner := placement.Find(earlier.Partitioner); {
+	case earlier.KeepsPartitions:
+		return r.Partition != r.origin.partition
+	case partitions == 1:
+		return r.Partition != 0
+	case partitioner != nil:
+		partition, isKeyed := partitioner.Place(r.Key, partitions)
+		return isKeyed && partition != r.Partition
+	}
+	return false
 }
 
 // checkTotals returns an error if the target would not keep the records of a finished pass together.

@@ -82,23 +82,22 @@ func TestIdentityHasSchemaFiles(t *testing.T) {
 }
 
 func TestOnlyAMarkerCommitsProgress(t *testing.T) {
-	own := identity{prefix: "p-", key: "p-own"}
-	log := &progressLog{open: map[int64][]byte{}}
+	log := newProgressLog()
 	write := func(producer int64, key, value string) {
 		record := kgo.Record{ProducerID: producer, Key: []byte(key), Value: []byte(value)}
-		log.add(&logread.Record{Record: record, Outcome: logread.Unknown}, own)
+		log.add(&logread.Record{Record: record, Outcome: logread.Unknown})
 	}
 	end := func(producer int64, outcome logread.Outcome) {
-		log.add(&logread.Record{Record: kgo.Record{ProducerID: producer}, IsMarker: true, Outcome: outcome}, own)
+		log.add(&logread.Record{Record: kgo.Record{ProducerID: producer}, IsMarker: true, Outcome: outcome})
 	}
-	write(1, "p-own", "committed")
+	write(1, "own", "committed")
 	end(1, logread.Committed)
-	write(1, "p-own", "aborted")
+	write(1, "own", "aborted")
 	end(1, logread.Aborted)
-	write(1, "p-own", "open")
-	write(2, "q-other", "other")
+	write(1, "own", "open")
+	write(2, "other", "other")
 	end(2, logread.Committed)
-	if string(log.committed) != "committed" || len(log.open) != 1 || log.hasOthers {
-		t.Errorf("the log is %+v, want the committed value, one open transaction and no related copy", log)
+	if string(log.valueOf("own")) != "committed" || !log.isOpen("own") || log.isOpen("other") {
+		t.Errorf("the log is %+v, want the committed value and one open transaction", log)
 	}
 }

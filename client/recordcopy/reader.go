@@ -3,7 +3,6 @@ package recordcopy
 import (
 	"cmp"
 	"container/heap"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -25,8 +24,7 @@ type cursor struct {
 	partition int32
 	unread    spans
 	waiting   []*kgo.Record // selected, and not yet returned
-	lastRead  landmark      // valid if hasRead
-	hasRead   bool
+	lastRead  *kgo.Record
 }
 
 // byTime is a heap of the cursors with waiting records. The first has the oldest.
@@ -58,14 +56,20 @@ type mergingReader struct {
 	current *kgo.Record // the record that was returned last
 
 	read, total int64 // offsets
+	holes       int64 // offsets without a record or a marker
 	skipped     int64
 	undecided   logread.Undecided
+	// copied and doubted count the selected records that a relative has copied, or may have copied.
+	copied, doubted map[*relative]int64
 }
 
-func (c *Copy) newReader(earlier *progress) *mergingReader {
-	r := &mergingReader{Copy: c, scanner: logread.NewScanner(c.Source.Session, c.Source.detail)}
-	for _, number := range slices.Sorted(maps.Keys(c.wanted)) {
-		unread := earlier.Partitions[number].Covered.missingIn(c.wanted[number])
+func (c *Copy) newReader() *mergingReader {
+	r := &mergingReader{
+		Copy: c, scanner: logread.NewScanner(c.Source.Session, c.Source.detail), copied: map[*relative]int64{},
+		doubted: map[*relative]int64{},
+	}
+	for _, number := range slices.Sorted(maps.Keys(c.plan.wanted)) {
+		unread := c.plan.earlier.Partitions[number].Covered.missingIn(c.plan.wanted[number])
 		r.cursors = append(r.cursors, &cursor{partition: number, unread: unread})
 		r.total += unread.count()
 	}
@@ -100,16 +104,14 @@ func (r *mergingReader) next(show func(done, total int64)) (*kgo.Record, error) 
 
 // fill makes one fetch.
 func (r *mergingReader) fill(c *cursor) error {
-	ctx, cancel := r.Source.FreshContext()
-	defer cancel()
 	room := bufferBytes / len(r.cursors)
 	var failure error
 	unread := &c.unread[0]
 	next, err := r.scanner.Scan(c.partition, unread.First, unread.End, func(record *logread.Record) bool {
-		c.lastRead = newLandmark(&record.Record)
-		c.hasRead = true
+		c.lastRead = &record.Record
+		r.holes--
 		var isSelected bool
-		if isSelected, failure = r.selects(ctx, record); isSelected {
+		if isSelected, failure = r.selects(record); isSelected {
 			c.waiting = append(c.waiting, &kgo.Record{
 				Partition: c.partition, Offset: record.Offset, Timestamp: record.Timestamp, Key: record.Key,
 				Value: record.Value, Headers: record.Headers, LeaderEpoch: record.LeaderEpoch,
@@ -122,6 +124,7 @@ func (r *mergingReader) fill(c *cursor) error {
 		return err
 	}
 	r.read += next - unread.First
+	r.holes += next - unread.First
 	unread.First = next
 	if next >= unread.End {
 		c.unread = c.unread[1:]
@@ -130,7 +133,7 @@ func (r *mergingReader) fill(c *cursor) error {
 }
 
 // selects reports whether a record is copied. A record that is not counts as covered, so a doubt is an error.
-func (r *mergingReader) selects(ctx context.Context, record *logread.Record) (bool, error) {
+func (r *mergingReader) selects(record *logread.Record) (bool, error) {
 	switch {
 	case record.IsMarker || record.Outcome == logread.Aborted:
 		return false, nil
@@ -138,21 +141,39 @@ func (r *mergingReader) selects(ctx context.Context, record *logread.Record) (bo
 		return false, fmt.Errorf("the leader of %s-%d does not know yet whether offset %d is committed; run the "+
 			"command again", record.Topic, record.Partition, record.Offset)
 	}
-	var decoded schemas.Record
-	if r.Decoder != nil {
-		decoded = r.Decoder.Decode(ctx, &record.Record)
+	decoded, err := r.decode(record)
+	if err != nil {
+		return false, err
 	}
+	if isMatch, err := r.filter.Matches(&record.Record, &decoded, &r.undecided); !isMatch {
+		r.skipped++
+		return false, err
+	}
+	copier, isSure := r.plan.findCopier(record, &decoded)
+	switch {
+	case isSure:
+		r.copied[copier]++
+	case copier != nil:
+		r.doubted[copier]++
+	}
+	return !isSure, nil
+}
+
+// decode returns the decoded key and value for the filters.
+func (c *Copy) decode(record *logread.Record) (decoded schemas.Record, err error) {
+	if c.Decoder == nil {
+		return decoded, nil
+	}
+	ctx, cancel := c.Source.FreshContext()
+	defer cancel()
+	decoded = c.Decoder.Decode(ctx, &record.Record)
 	for _, f := range []*schemas.Field{&decoded.DecodedKey, &decoded.DecodedValue} {
 		if f.Is(schemas.Pending) || f.Is(schemas.Unavailable) {
-			return false, fmt.Errorf("cannot decode offset %d of %s-%d for the filters: %w", record.Offset,
+			return decoded, fmt.Errorf("cannot decode offset %d of %s-%d for the filters: %w", record.Offset,
 				record.Topic, record.Partition, f.Failure)
 		}
 	}
-	isMatch, err := r.filter.Matches(&record.Record, &decoded, &r.undecided)
-	if !isMatch {
-		r.skipped++
-	}
-	return isMatch, err
+	return decoded, nil
 }
 
 // yieldUpcoming yields the last record that next has returned, and those that wait.
@@ -172,7 +193,7 @@ func (r *mergingReader) yieldUpcoming(yield func(*kgo.Record) bool) {
 
 // passed returns the offsets of the run that are before the next record of a partition.
 func (r *mergingReader) passed(c *cursor) span {
-	passed := r.wanted[c.partition]
+	passed := r.plan.wanted[c.partition]
 	if len(c.waiting) > 0 {
 		passed.End = c.waiting[0].Offset
 	} else if len(c.unread) > 0 {

@@ -13,6 +13,8 @@ type span struct {
 
 func (s span) count() int64 { return max(0, s.End-s.First) }
 
+func (s span) contains(offset int64) bool { return s.First <= offset && offset < s.End }
+
 // spans are sorted, and none is empty or touches the next.
 type spans []span
 
@@ -47,4 +49,31 @@ func (all spans) missingIn(wanted span) (missing spans) {
 		wanted.First = max(wanted.First, s.End)
 	}
 	return missing.plus(wanted)
+}
+
+// within returns the parts of the spans that are in limits.
+func (all spans) within(limits span) (parts spans) {
+	for _, s := range all {
+		parts = parts.plus(span{max(s.First, limits.First), min(s.End, limits.End)})
+	}
+	return parts
+}
+
+func (all spans) union(other spans) spans {
+	for _, s := range other {
+		all = all.plus(s)
+	}
+	return all
+}
+
+func (all spans) contains(offset int64) bool {
+	return slices.ContainsFunc(all, func(s span) bool { return s.contains(offset) })
+}
+
+// end returns the end of the last span, or 0.
+func (all spans) end() int64 {
+	if len(all) == 0 {
+		return 0
+	}
+	return all[len(all)-1].End
 }

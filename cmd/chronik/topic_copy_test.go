@@ -1,20 +1,24 @@
 package main
 
 import (
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"chronik.dev/chronik/client/recordcopy"
 	"chronik.dev/chronik/cmd/chronik/cli/clitest"
 	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/test/sim/world"
 )
 
-// copiedRecords need two transactions.
-const copiedRecords = 5100
+// copiedRecords need three transactions.
+const copiedRecords = 1500
 
 // copyFixture is a cluster whose topic "source" has numbered records of 40 keys.
 type copyFixture struct {
@@ -71,13 +75,13 @@ func TestCopyIsKilledAtEachWrite(t *testing.T) {
 			wasKilled = w.Exec(killed).Code != 0
 			again := w.Exec(command)
 			w.Must(again.Err())
-			if strings.HasPrefix(again.Stdout, "copied 100 records") {
+			if strings.Contains(again.Stdout, "the unfinished run, which this one continues") {
 				resumed++
 			}
 			f.expectCopy(topic)
 		}
 		if resumed == 0 {
-			w.T.Error("no run was killed between its two transactions, want at least one")
+			w.T.Error("no run was killed between two transactions, want at least one")
 		}
 	})
 }
@@ -133,6 +137,65 @@ func TestCopyNoticesReusedOffsets(t *testing.T) {
 		source.MustRun("produce orders x y z")
 		if r := source.Run(line); r.Code != exit.Refused || !strings.Contains(r.Stderr, "another record at offset 2") {
 			w.T.Errorf("the copy has ended with %d, want a refusal that names offset 2: %s", r.Code, r.Output())
+		}
+	})
+}
+
+// A quota delays a client for as long as its last request has cost, which for a large transaction is longer than its
+// timeout. The last record alone takes 100 s.
+func TestCopyAdvancesUnderQuotas(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := w.NewCluster(1, clitest.Settings...)
+		c.Start()
+		c.AwaitHealthy()
+		c.MustRun("topic create source target --partitions 3")
+		noise := make([]byte, 300_000)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
+		var values []string
+		for value := range slices.Chunk([]byte(base64.StdEncoding.EncodeToString(noise)), 1000) {
+			values = append(values, string(value))
+		}
+		values = append(values[:200], strings.Join(values[200:], ""))
+		for part := range slices.Chunk(values, 20) {
+			w.Must(w.Exec(world.Command{
+				Line: "produce source -b " + c.Bootstrap(), Stdin: strings.Join(part, "\n") + "\n",
+			}).Err())
+		}
+		c.MustRun("quota set clients produce=2KiB/s fetch=25KiB/s")
+		run := w.Start(world.Command{Line: "topic copy source target --apply -b " + c.Bootstrap()})
+		time.Sleep(5 * time.Minute)
+		w.Must(run.Wait().Err())
+		c.MustRun("quota set clients fetch=1GiB/s")
+		all := c.MustRun("consume target --until-end --isolation uncommitted")
+		if got := strings.Count(all, "\n"); got != len(values) {
+			w.T.Errorf("the target has %d records, including aborted ones; want %d", got, len(values))
+		}
+	})
+}
+
+// The value of the progress has only the fields that its first format had.
+func TestCopyContinuesMinimalProgress(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := w.NewCluster(1, clitest.Settings...)
+		c.Start()
+		c.AwaitHealthy()
+		c.MustRun("topic create source target --partitions 1")
+		c.MustRun("topic create _chronik_copies --partitions 1 --set cleanup.policy=compact")
+		c.MustRun("produce source -K : k:a k:b k:c")
+		var plan struct{ Data recordcopy.Summary }
+		w.Must(json.Unmarshal([]byte(c.MustRun("topic copy source target -o json")), &plan))
+		const value = `{"version":1,"source":"source","target":"target","complete":true,` +
+			`"partitions":{"0":{"covered":[{"first":0,"end":2}]}}}`
+		c.MustRun(fmt.Sprintf("produce _chronik_copies -K = '%s=%s'", plan.Data.TransactionalID, value))
+		if r := c.Run("topic copy source target --key k"); r.Code != exit.Refused ||
+			!strings.Contains(r.Stderr, "may already have 2 records") {
+			w.T.Errorf("a run with other filters has ended with %d, want a refusal of 2 records: %s", r.Code, r.Output())
+		}
+		c.MustRun("topic copy source target --apply")
+		if got := c.MustRun("consume target --until-end"); got != "c\n" {
+			w.T.Errorf("the target has %q, want only the record that the progress does not cover", got)
 		}
 	})
 }

@@ -1,10 +1,14 @@
 package topic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,18 +21,25 @@ import (
 	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/advice"
+	"chronik.dev/chronik/internal/exit"
 	"chronik.dev/chronik/internal/humanize"
 )
 
-const copyHelp = `Copy the committed records of SOURCE to the existing topic TARGET, which is in the same cluster or in
-that of --to-context. The source is not changed. The command first reads and checks all records, and
-copies none if the target would delete any at once, or if their partitions are in doubt.
+const copyHelp = `Copy the committed records of SOURCE to TARGET, which is in the same cluster or in that of
+--to-context. The source is not changed. --create creates a missing target like the source.
+
+Exit code 0 means that the target has received every selected record once, each key in one partition
+and in the source's order, and that no key of a compacted target has gone back to an older value. The
+command first reads and checks all records, and copies none if it would break that, or if the target
+would delete any at once (exit code 7). If records cannot be read, because an open transaction blocks
+them or the source has deleted them, it copies the others and exits with 17. Each message counts what
+is affected, and names the KIND with which --accept allows it.
 
 A record keeps its key, value, headers and timestamp. It goes where the target's producers put its
 key, as with 'chronik produce'. The range and the filters are those of 'chronik consume'.
 
 The records are written in transactions, together with the progress. A later run with the same topics
-and filters copies only the offsets that no run has covered, even after a crash. Consumers with
+copies only the records that no run has copied, even after a crash. Consumers with
 isolation.level=read_committed see each record once. Others may see the last transaction of a run
 that failed or was killed twice, which is at most 5,000 records.`
 
@@ -39,6 +50,7 @@ type copyOptions struct {
 	recordcopy.Options
 	schemas          usage.SchemaFlags
 	until, toContext string
+	accepted         []string
 	apply            bool
 }
 
@@ -51,6 +63,7 @@ func newCopyCommand(a *output.App) *cobra.Command {
 		Long:  copyHelp,
 		Example: `  chronik topic copy orders.dlq orders --header error=timeout --new-timestamps
   chronik topic copy orders.dlq orders --header error=timeout --new-timestamps --apply
+  chronik topic copy orders orders.v2 --create --apply
   chronik topic copy orders orders --context prod --to-context staging --from 1h --apply`,
 		Args:              cobra.ExactArgs(2),
 		RunE:              func(cmd *cobra.Command, args []string) error { return o.run(a, cmd, args[0], args[1]) },
@@ -69,9 +82,12 @@ func newCopyCommand(a *output.App) *cobra.Command {
 		"`NAME` of the partitioner: java, librdkafka, sarama, or a value of librdkafka's setting (default: detected)")
 	f.BoolVar(&o.KeepsPartitions, "keep-partitions", false, "send records to the partitions that they came from")
 	f.BoolVar(&o.IgnoresPartitions, "ignore-partitions", false,
-		"spread records without a key, and accept that an older record of a key may follow a newer one")
+		"spread records without a key; implies --accept reordered")
+	f.BoolVar(&o.Creates, "create", false, "create a missing target with the partitions and settings of the source")
 	f.BoolVar(&o.NewTimestamps, "new-timestamps", false, "give the copies the current time")
 	f.BoolVar(&o.AcceptsDeletion, "yes", false, "also copy records that the target would delete or compact at once")
+	f.StringSliceVar(&o.accepted, "accept", nil,
+		"accept the shortfalls of these `KIND,KIND`: "+strings.Join(recordcopy.Kinds(), ", "))
 	f.StringVar(&o.Name, "name", "", "keep a separate progress under `NAME`, in order to copy records again")
 	f.StringVar(&o.ProgressTopic, "progress-topic", recordcopy.DefaultProgressTopic,
 		"compacted `TOPIC` for the progress, in the target's cluster; it is created if necessary")
@@ -81,6 +97,7 @@ func newCopyCommand(a *output.App) *cobra.Command {
 	usage.CompleteFlag(cmd, "to-context", contexts.CompleteNames)
 	usage.CompleteValues(cmd, "from", "beginning", "end")
 	usage.CompleteValues(cmd, "until", "end")
+	usage.CompleteValues(cmd, "accept", recordcopy.Kinds()...)
 	usage.CompleteValues(cmd, "partitioner", placement.Names()...)
 	// Only the target is changed, so the source may have a read-only context.
 	o.AddFlags(cmd)
@@ -93,6 +110,12 @@ func (o *copyOptions) validate(a *output.App, cmd *cobra.Command) (err error) {
 		if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
 			return usage.Errorf("--%s is empty; give it a value, or omit it", name)
 		}
+	}
+	for _, kind := range o.accepted {
+		if err := usage.CheckOneOf("--accept", kind, recordcopy.Kinds()...); err != nil {
+			return err
+		}
+		o.Accepted = append(o.Accepted, recordcopy.Kind(kind))
 	}
 	now := time.Now()
 	if o.From, err = remote.ParsePosition("--from", o.FromText, now); err != nil {
@@ -166,7 +189,7 @@ func (o *copyOptions) run(a *output.App, cmd *cobra.Command, source, target stri
 		return err
 	}
 	var failure error
-	if o.apply && (summary.Records > 0 || summary.Resumes) {
+	if o.apply && c.HasChanges() {
 		// A second interrupt ends the process, and does not wait for the transaction.
 		context.AfterFunc(ctx, stop)
 		summary, failure = c.Apply(ctx, to.Connect)
@@ -183,17 +206,22 @@ func (o *copyOptions) report(a *output.App, cmd *cobra.Command, summary *recordc
 	if summary == nil {
 		return failure
 	}
-	summary.Applied = o.apply
-	if summary.Undecided.Records > 0 {
-		a.Warn(summary.Undecided.Warning())
+	summary.Applied, summary.Complete = o.apply, summary.Complete && failure == nil
+	for _, s := range summary.Shortfalls {
+		if s.Accepted {
+			a.Warn(fmt.Sprintf("accepted as %s: %s", s.Kind, s.Message))
+		}
 	}
 	err := output.PrintDocument(a, "topic-copy", summary, func(s *recordcopy.Summary, w io.Writer) error {
 		return output.WriteLines(w, o.describe(s, usage.Invocation(cmd, "apply").Switch("--apply")))
 	})
-	if failure != nil {
+	switch {
+	case exit.Code(failure) == exit.Refused:
+		return fmt.Errorf("the copy is not complete: %w", failure)
+	case failure != nil:
 		return fmt.Errorf("the copy is not complete, and the same command continues it: %w", failure)
 	}
-	return err
+	return cmp.Or(err, summary.Err())
 }
 
 func (o *copyOptions) describe(s *recordcopy.Summary, apply advice.Step) []string {
@@ -215,14 +243,25 @@ func (o *copyOptions) describe(s *recordcopy.Summary, apply advice.Step) []strin
 			lines = append(lines, line)
 		}
 	}
+	if t := s.Creates; t != nil {
+		line := fmt.Sprintf("new topic: %s, %s", humanize.Count(t.Partitions, "partition"),
+			humanize.Count(int32(t.Replicas), "replica"))
+		for _, key := range slices.Sorted(maps.Keys(t.Settings)) {
+			line += ", " + key + "=" + t.Settings[key]
+		}
+		lines = append(lines, line)
+	}
 	add(s.Records > 0 && s.Partitioner != "", "keys: placed by the partitioner "+s.Partitioner)
 	add(s.Records > 0 && s.NewTimestamps, "timestamps: new")
 	add(s.Records > 0 && !s.NewTimestamps, "timestamps: those of the source")
 	add(s.Resumes, "range: from the start of the unfinished run, which this one continues")
 	add(s.Skipped > 0, "not selected by the filters: "+humanize.Count(s.Skipped, "record"))
+	add(s.CopiedByOthers > 0,
+		"copied by earlier runs with other filters: "+humanize.Count(s.CopiedByOthers, "record"))
 	add(s.EarlierOffsets > 0, fmt.Sprintf("covered by earlier runs: %s; to copy them again, pass a new --name",
 		humanize.Count(s.EarlierOffsets, "offset")))
 	add(!s.Complete && o.Count > 0 && s.Records == o.Count, "--count ends this run before the end of the range")
-	add(!s.Applied && s.Records > 0, "Nothing was changed. To copy the records, run: "+apply.Line())
+	add(!s.Applied && (s.Records > 0 || s.Creates != nil),
+		"Nothing was changed. To copy the records, run: "+apply.Line())
 	return lines
 }

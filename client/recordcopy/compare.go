@@ -1,0 +1,234 @@
+package recordcopy
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/client/logread"
+	"chronik.dev/chronik/client/session"
+	"chronik.dev/chronik/internal/humanize"
+)
+
+// needsAllKeys reports whether the recent keys of a run are too few for its checks.
+func (c *Copy) needsAllKeys(keys *keyTable) (bool, error) {
+	if keys.isUndecided && !c.accepts(c.kindOfReordering()) {
+		return true, nil
+	}
+	later, err := c.findLaterCovered(keys)
+	return len(later) > 0 || (c.hasValuesToKeep() && c.Target.mayRead), err
+}
+
+func (c *Copy) kindOfReordering() Kind {
+	if c.limits.mayCompact {
+		return Reverted
+	}
+	return Reordered
+}
+
+// findLaterCovered returns the covered offsets that may have a newer record of one of the keys.
+func (c *Copy) findLaterCovered(keys *keyTable) (later []map[int32]span, err error) {
+	covered := map[int32]spans{}
+	for number := range c.Source.detail.Partitions {
+		all := c.plan.earlier.Partitions[number].Covered
+		for _, r := range c.plan.relatives {
+			all = all.union(r.sure[number])
+		}
+		if _, hasKeys := keys.firstOffset[number]; len(all) > 0 && (hasKeys || keys.merges) {
+			covered[number] = all
+		}
+	}
+	if len(covered) == 0 || len(keys.firstOffset) == 0 {
+		return nil, nil
+	}
+	numbers := slices.Sorted(maps.Keys(covered))
+	position := session.EndPosition()
+	if keys.merges {
+		position = session.PositionAtTime(time.UnixMilli(keys.oldestMs + 1))
+	}
+	c.Source.RenewTimeout()
+	logs, err := c.Source.ResolveInPartitions(position, false, c.Source.Topic, numbers)
+	if err != nil {
+		return nil, err
+	}
+	for _, number := range numbers {
+		from := logs[number].Offset
+		if first, hasKeys := keys.firstOffset[number]; hasKeys {
+			from = max(min(from, first), logs[number].Start)
+		}
+		for _, s := range covered[number].within(span{from, logs[number].End}) {
+			later = append(later, map[int32]span{number: s})
+		}
+	}
+	return later, nil
+}
+
+// compareWithCovered notes the keys of which this run or an earlier one copies a newer record first.
+func (c *Copy) compareWithCovered(keys *keyTable) error {
+	later, err := c.findLaterCovered(keys)
+	if err != nil {
+		return err
+	}
+	var late keySet
+	for _, ranges := range later {
+		err := c.Source.scanCommitted(ranges, func(r *logread.Record) error {
+			hash := hashKey(r.Key)
+			if r.Key == nil || !keys.hasOlder(hash, origin{r.Partition, r.Offset, r.Timestamp.UnixMilli()}) {
+				return nil
+			}
+			isCopied, err := c.wasCopied(r)
+			if isCopied {
+				late.add(hash, r.Partition, r.Offset)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	effect := "their older records would follow"
+	if c.limits.mayCompact {
+		effect = "their older values would replace those"
+	}
+	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have copied newer records of %s, and %s; to "+
+		"copy the whole range again in order, pass a new --name", late.describe(c.Source.Topic), effect)
+	c.noteShortfall(c.kindOfReordering(), keys.reordered.count(), "%s are in several partitions of the source, whose "+
+		"timestamps do not rise; the newer records would come first, and %s; pass --keep-partitions",
+		keys.reordered.describe(c.Source.Topic), effect)
+	return nil
+}
+
+// wasCopied reports whether an earlier run has copied a record, whatever its filters were.
+func (c *Copy) wasCopied(r *logread.Record) (bool, error) {
+	decoded, err := c.decode(r)
+	if err != nil {
+		return false, err
+	}
+	isSelected, err := c.filter.Matches(&r.Record, &decoded, &logread.Undecided{})
+	if isSelected && c.plan.earlier.Partitions[r.Partition].Covered.contains(r.Offset) {
+		return true, nil
+	}
+	_, isCopied := c.plan.findCopier(r, &decoded)
+	return isCopied, err
+}
+
+// hasValuesToKeep reports whether the target may be compacted, and has records.
+func (c *Copy) hasValuesToKeep() bool {
+	return c.limits.mayCompact &&
+		slices.ContainsFunc(slices.Collect(maps.Values(c.plan.targetLogs)), func(s span) bool { return s.count() > 0 })
+}
+
+// adviseReading returns how the user can let the command read the target.
+func (c *Copy) adviseReading() error {
+	return c.Target.RequestError("read it", kerr.TopicAuthorizationFailed,
+		session.Needs(acl.Topic, acl.Read, c.Target.Topic)...)
+}
+
+// compareWithTarget notes the keys of a compacted target that the run would revert, or put into a second partition.
+// compareWithCovered has ordered the records that this copy has written.
+func (c *Copy) compareWithTarget(keys *keyTable) error {
+	if len(keys.uses) == 0 || !c.hasValuesToKeep() {
+		return nil
+	}
+	if !c.Target.mayRead {
+		n := int64(len(keys.uses))
+		c.noteShortfall(Reverted, n, "topic %s may be compacted, and may have newer values of %s: %v", c.Target.Topic,
+			humanize.Count(n, "key"), c.adviseReading())
+		return nil
+	}
+	type place struct {
+		partition int32
+		offset    int64
+	}
+	newer, elsewhere, isInPlace := map[uint64]place{}, map[uint64]place{}, map[uint64]bool{}
+	err := c.Target.scanCommitted(c.plan.targetLogs, func(r *logread.Record) error {
+		hash := hashKey(r.Key)
+		uses := keys.uses[hash]
+		if r.Key == nil || len(uses) == 0 {
+			return nil
+		}
+		isUsed := false
+		for _, use := range slices.Backward(uses) {
+			if use.target != r.Partition || isUsed {
+				continue
+			}
+			isUsed, isInPlace[hash] = true, true
+			if slices.Contains(c.plan.earlier.Producers, r.ProducerID) {
+				continue
+			}
+			delete(newer, hash)
+			if use.last.mayRevert(newVersion(&r.Record, r.Timestamp.UnixMilli())) {
+				newer[hash] = place{r.Partition, r.Offset}
+			}
+		}
+		if !isUsed {
+			elsewhere[hash] = place{r.Partition, r.Offset}
+		}
+		return nil
+	})
+	var reverted, split keySet
+	for hash, at := range newer {
+		reverted.add(hash, at.partition, at.offset)
+	}
+	for hash, at := range elsewhere {
+		if !isInPlace[hash] {
+			split.add(hash, at.partition, at.offset)
+		}
+	}
+	c.noteShortfall(Reverted, reverted.count(), "the compacted target has newer values of %s, which this run would "+
+		"replace; leave those keys out with a filter, or copy to a new topic", reverted.describe(c.Target.Topic))
+	c.noteShortfall(Split, split.count(), "the compacted target has %s in other partitions than this run would use, "+
+		"and would keep both values; pass the --partitioner of its producers", split.describe(c.Target.Topic))
+	return err
+}
+
+// findStaleKeys notes the keys to which the given producers have given their present value in the target, and which the
+// source no longer has. Compaction has then removed their tombstones before a run could copy them.
+func (c *Copy) findStaleKeys(producers []int64) error {
+	if effective := readSettings(&c.Source, c.Source.Topic); len(effective) > 0 && !isCompacted(effective) {
+		return nil
+	}
+	defer func() {
+		c.plan.hasStaleKeys = slices.ContainsFunc(c.plan.shortfalls, func(s Shortfall) bool {
+			return s.Kind == Stale && !s.Accepted
+		})
+	}()
+	if !c.Target.mayRead {
+		c.noteShortfall(Stale, max(1, c.plan.holes), "compaction has removed records from the source that no run has "+
+			"copied, so topic %s may keep keys that the source has deleted: %v", c.Target.Topic,
+			c.adviseReading())
+		return nil
+	}
+	live := map[uint64]origin{}
+	logs, err := c.Target.listLogs(false)
+	if err == nil {
+		err = c.Target.scanCommitted(logs, func(r *logread.Record) error {
+			hash := hashKey(r.Key)
+			if r.Key != nil && r.Value != nil && slices.Contains(producers, r.ProducerID) {
+				live[hash] = origin{partition: r.Partition, offset: r.Offset}
+			} else if r.Outcome == "" || r.Outcome == logread.Committed {
+				delete(live, hash)
+			}
+			return nil
+		})
+	}
+	if err == nil && len(live) > 0 {
+		if logs, err = c.Source.listLogs(false); err == nil {
+			err = c.Source.scanCommitted(logs, func(r *logread.Record) error {
+				delete(live, hashKey(r.Key))
+				return nil
+			})
+		}
+	}
+	var stale keySet
+	for hash, at := range live {
+		stale.add(hash, at.partition, at.offset)
+	}
+	c.noteShortfall(Stale, stale.count(), "the target keeps %s that the source has deleted, and whose tombstones "+
+		"have expired before a run could copy them; write tombstones for them, or copy to a new topic",
+		stale.describe(c.Target.Topic))
+	return err
+}
