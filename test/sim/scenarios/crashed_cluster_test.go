@@ -30,14 +30,24 @@ const retentionSetting = "retention.ms=123456789"
 
 // newIncident starts a cluster with the topic orders and the group billing.
 func newIncident(w *world.World, size int, settings ...string) *incident {
+	in := newEmptyIncident(w, size, settings...)
+	in.addOrders()
+	return in
+}
+
+// newEmptyIncident is newIncident without addOrders.
+func newEmptyIncident(w *world.World, size int, settings ...string) *incident {
 	in := &incident{w: w, written: map[string][]string{}}
 	in.Cluster = w.NewCluster(size, slices.Concat(clitest.Settings, settings)...)
 	in.Start()
 	in.AwaitHealthy()
+	return in
+}
+
+func (in *incident) addOrders() {
 	in.MustRun("topic create orders --partitions 3 --set " + retentionSetting)
 	in.produce("orders", 20)
 	in.MustRun("consume orders --group billing --count 5")
-	return in
 }
 
 func (in *incident) produce(topic string, count int) {

@@ -142,7 +142,11 @@ func runFigures(t *testing.T, size int, test func(in *incident, began time.Time)
 	clitest.Run(t, 1, func(w *world.World) {
 		w.DiskSize = figuresDisk
 		began := time.Now()
-		test(newIncident(w, size, settings...), began)
+		in := newEmptyIncident(w, size, settings...)
+		// A node's first interval between samples may be so short that a few orders in it set the scale of a chart.
+		time.Sleep(2 * time.Second)
+		in.addOrders()
+		test(in, began)
 	})
 }
 
