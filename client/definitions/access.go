@@ -27,6 +27,7 @@ func (p *Plan) assessAccess() {
 	}
 	review := useraccess.ReviewChange(p.s, change)
 	p.Access = append(p.Access, review.Differences...)
+	p.advanceOwnAllows(review)
 	for _, d := range review.Select(useraccess.Widened) {
 		p.addConsequence("widening", d.Principal, true, "%s, because an ACL is removed", d)
 	}
@@ -43,6 +44,22 @@ func (p *Plan) assessAccess() {
 	if len(review.Differences) == 0 {
 		p.addConsequence("access", "", false, "the changes of ACLs leave the access of every principal as it is")
 	}
+}
+
+// advanceOwnAllows keeps a plan that closes resources from locking out its caller in the middle. An ACL for everyone
+// comes before the denials only if it grants nothing.
+func (p *Plan) advanceOwnAllows(review *useraccess.Review) {
+	if len(review.Select(useraccess.Closed)) == 0 {
+		return
+	}
+	grantsEveryone := slices.ContainsFunc(review.Select(useraccess.Granted, useraccess.Widened),
+		func(d *useraccess.Difference) bool { return d.Principal == acl.Everyone })
+	for _, c := range p.selectChanges(createAllows) {
+		if c.binding.Principal == review.Caller || (c.binding.Principal == acl.Everyone && !grantsEveryone) {
+			c.phase = createOwnAllows
+		}
+	}
+	p.sortChanges()
 }
 
 // assessClients finds the connected clients that some losses concern.

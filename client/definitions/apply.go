@@ -23,13 +23,15 @@ import (
 // phase orders the changes so that a run may end after any of them:
 //
 //   - Denials are added first and removed last, so no client has access that neither the old nor the new ACLs allow.
+//   - The first ACL of a resource may close it, so the ACLs that keep it open to the caller come before those.
 //   - A new permission is added before the one that it replaces is removed.
 //   - A topic gets its override before the cluster's default changes, and loses it afterwards.
 //   - Topics are deleted only after everything has been created, and while their ACLs still allow it.
 type phase int
 
 const (
-	createDenies phase = iota
+	createOwnAllows phase = iota
+	createDenies
 	setOverrides
 	alterCluster
 	removeOverrides
@@ -176,7 +178,7 @@ func (p *Plan) explain(c *Change, err error) error {
 	err = settings.SuggestKeys(err, c.alter.Target.Kind, c.alter.Set)
 	needs := func(o acl.Operation) []session.Permission { return session.Needs(acl.Topic, o, c.Name) }
 	switch c.phase {
-	case createDenies, createAllows, deleteAllows, deleteDenies:
+	case createOwnAllows, createDenies, createAllows, deleteAllows, deleteDenies:
 		if _, isExplained := errors.AsType[*exit.Error](err); !isExplained {
 			err = session.ACLRequestError(p.s, c.Action+" the ACL ("+describeACL(c.binding)+")", err, acl.Alter)
 		}
@@ -223,7 +225,7 @@ func (p *Plan) send(batch []*Change, validateOnly bool) ([]error, error) {
 		removed = append(removed, p.current.spellings[c.binding]...)
 	}
 	switch batch[0].phase {
-	case createDenies, createAllows:
+	case createOwnAllows, createDenies, createAllows:
 		return session.CreateACLs(p.s, added)
 	case deleteAllows, deleteDenies:
 		return make([]error, len(batch)), session.DeleteACLs(p.s, removed)

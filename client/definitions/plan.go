@@ -104,7 +104,7 @@ func NewPlan(s *session.Session, wanted *Set, o Options) (*Plan, error) {
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(p.Changes, func(a, b *Change) int { return cmp.Compare(a.phase, b.phase) })
+	p.sortChanges()
 	if err := p.validate(); err != nil {
 		return nil, err
 	}
@@ -116,9 +116,13 @@ func NewPlan(s *session.Session, wanted *Set, o Options) (*Plan, error) {
 	return p, nil
 }
 
+func (p *Plan) sortChanges() {
+	slices.SortStableFunc(p.Changes, func(a, b *Change) int { return cmp.Compare(a.phase, b.phase) })
+}
+
 func (p *Plan) noteMisspelledUsers() {
 	var users []string
-	for _, c := range p.selectChanges(createDenies, createAllows, alterQuotas) {
+	for _, c := range p.selectChanges(createOwnAllows, createDenies, createAllows, alterQuotas) {
 		if user, isUser := strings.CutPrefix(c.binding.Principal, "User:"); isUser {
 			users = append(users, user)
 		} else if e := c.quota.Entity; c.Action == Create && len(e) > 0 && e[0].Type == "user" && e[0].Name != nil {

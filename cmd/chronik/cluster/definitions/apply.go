@@ -82,6 +82,9 @@ func (o *applyOptions) run(a *output.App, cmd *cobra.Command, files []string) er
 	if err != nil {
 		return err
 	}
+	if len(o.prune) > 0 {
+		remote.WarnAboutUnlistedTopics(a, s)
+	}
 	r := result{Drift: plan.HasDrift(), Plan: plan}
 	if a.Format == output.FormatTable {
 		if err := output.WriteLines(a.Out, describePlan(plan)); err != nil {

@@ -81,6 +81,9 @@ func (o *exportOptions) run(a *output.App, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if len(o.sections) == 0 || slices.Contains(o.sections, definitions.Topics) {
+		remote.WarnAboutUnlistedTopics(a, s)
+	}
 	for _, line := range omitted {
 		a.Warn(line)
 	}
