@@ -225,7 +225,8 @@ func runAccessModel(w *world.World, seed uint64) {
 	node.Settings = append(node.Settings, "super.users="+superUser,
 		fmt.Sprint("allow.everyone.if.no.acl.found=", m.settings.AllowIfNoACL))
 	m.Start()
-	m.AwaitHealthy()
+	// The caller may not describe the topics, so the status is not healthy for it.
+	w.Await(func() error { return m.Run("acl list").Err() })
 	var entries []string
 	for range 8 {
 		// A file keeps most entries of its predecessor, as one in a repository does.
