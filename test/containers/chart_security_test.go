@@ -153,6 +153,54 @@ func TestChartNetworkPolicy(t *testing.T) {
 	}
 }
 
+// The chart writes no rule for every source where a policy may exist that Helm does not see.
+func TestChartKeepsUnseenPolicies(t *testing.T) {
+	const (
+		own     = `{"metadata": {"name": "events"}, "spec": {"policyTypes": ["Ingress"], "ingress": [%s]}}`
+		clients = "networkPolicy.clientsFrom[0].ipBlock.cidr=10.0.0.0/8"
+		both    = clients + ",networkPolicy.adminFrom[0].ipBlock.cidr=10.0.0.0/8"
+		cilium  = "cilium.io/v2"
+	)
+	for _, c := range []struct {
+		api, values, policies string // without an API, Helm cannot read the cluster
+		want                  string
+	}{
+		{"", "replicas=3", "", "no policy"},
+		{"", clients, "", "a question"},
+		{"", both, "", "closed ports"},
+		{cilium, "replicas=3", "", "no policy"},
+		{"policy.networking.k8s.io/v1alpha1", "replicas=3", "", "no policy"},
+		{"networking.k8s.aws/v1alpha1/ClusterNetworkPolicy", "replicas=3", "", "no policy"},
+		{"networking.k8s.io/v1/NetworkPolicy", "replicas=3", "", "open ports"},
+		{cilium, both, "", "closed ports"},
+		{cilium, "replicas=3", fmt.Sprintf(own, `{"ports": [{"port": 9092}]}`), "a question"},
+		{cilium, "networkPolicy.enabled=false", fmt.Sprintf(own, `{"ports": [{"port": 9092}]}`), "no policy"},
+		{cilium, "replicas=3", fmt.Sprintf(own, `{"from": [{"podSelector": {}}]}`), "closed ports"},
+	} {
+		render := offlineHelm(t).with("template", "events", chartDir, "--set", c.values)
+		if c.api != "" {
+			render = renderAgainst(t, "{}", "{}", c.policies).with("--api-versions", c.api, "--set", c.values)
+		}
+		got := "a question"
+		if _, err := render.try(); err == nil {
+			switch policy, exists := renderObjects(t, render)["NetworkPolicy/events"]; {
+			case !exists:
+				got = "no policy"
+			case policy.opens(9092) || policy.opens(9644):
+				got = "open ports"
+			default:
+				got = "closed ports"
+			}
+		} else if !strings.Contains(err.Error(), "Set both networkPolicy.clientsFrom") {
+			t.Fatal(err)
+		}
+		if got != c.want {
+			t.Errorf("with the API %q, %s and the policies %s: got %s, want %s", c.api, c.values, c.policies, got,
+				c.want)
+		}
+	}
+}
+
 // opens reports whether a NetworkPolicy admits every source to a port.
 func (o object) opens(port int) bool {
 	for _, rule := range o.Spec.Ingress {

@@ -41,7 +41,8 @@ adminTokenSecret: ""
 networkPolicy:
   enabled: true
   # The sources that may reach the client listeners and the admin endpoint, in the syntax of a policy's "from".
-  # Empty admits all sources, unless Helm finds another policy that selects the pods.
+  # Empty admits all sources, unless Helm finds another policy that selects the pods. If Helm cannot see all policies,
+  # as with Cilium, Calico or helm template, the chart creates its policy only if both are set.
   clientsFrom: []
   adminFrom: []
 

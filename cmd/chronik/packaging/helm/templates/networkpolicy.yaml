@@ -14,9 +14,53 @@
 {{- end }}
 {{- end }}
 
+{{- /*
+Prints why the chart cannot tell whether another policy restricts the pods, if it cannot. The policies of a network
+plugin and those of the whole cluster have their own APIs, which the user of Helm may not be allowed to read.
+*/}}
+{{- define "chronik.whyPoliciesUnknown" -}}
+{{- $groups := list "cilium.io" "crd.projectcalico.org" "projectcalico.org" "crd.antrea.io" "policy.networking.k8s.io" }}
+{{- $found := list }}
+{{- range .Capabilities.APIVersions }}
+{{- $group := first (splitList "/" .) }}
+{{- if or (has $group $groups) (and (hasSuffix "NetworkPolicy" .) (ne $group "networking.k8s.io")) }}
+{{- $found = append $found $group }}
+{{- end }}
+{{- end }}
+{{- if $found }}the cluster has policies of the API {{ first $found }}
+{{- else if not (hasKey (include "chronik.livePolicies" . | fromJson) "items") }}Helm cannot read the cluster
+{{- end }}
+{{- end }}
+
+{{- /* Prints "open" or "closed" if the release has a policy, by whether one of its rules admits every source. */}}
+{{- define "chronik.ownPolicy" -}}
+{{- range (include "chronik.livePolicies" . | fromJson).items }}
+{{- if eq .metadata.name (include "chronik.fullname" $) }}
+{{- $state := "closed" }}
+{{- range .spec.ingress }}{{ if not .from }}{{ $state = "open" }}{{ end }}{{ end }}
+{{- $state }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- $values := .Values.networkPolicy | default dict }}
-{{- if dig "enabled" true $values }}
-{{- $isOpen := not (include "chronik.isIsolated" .) -}}
+{{- $isEnabled := dig "enabled" true $values }}
+{{- $isOpen := false }}
+{{- if and $isEnabled (not (and $values.clientsFrom $values.adminFrom)) (not (include "chronik.isIsolated" .)) }}
+{{- $why := include "chronik.whyPoliciesUnknown" . }}
+{{- $own := include "chronik.ownPolicy" . }}
+{{- if not $why }}
+{{- $isOpen = true }}
+{{- else if eq $own "closed" }}
+{{- /* The ports without a list of sources stay closed. */}}
+{{- else if or $own $values.clientsFrom $values.adminFrom }}
+{{- fail (printf "%s, so a rule for every source could open a port that another policy has closed. Set both networkPolicy.clientsFrom and networkPolicy.adminFrom, where [{\"namespaceSelector\": {}}] admits all pods. Or set networkPolicy.enabled=false, and let your own policies admit the clients and the pods of the release" $why) }}
+{{- else }}
+{{- /* Any policy would either open the ports or close them. Without one, the peer port still requires a certificate. */}}
+{{- $isEnabled = false }}
+{{- end }}
+{{- end }}
+{{- if $isEnabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
