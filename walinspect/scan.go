@@ -289,6 +289,8 @@ func (s *scanner) describeFile(path string, size int64) Entry {
 		return Entry{Kind: "repair"}
 	case s.isBelow(path, datadir.QuarantineDir):
 		return Entry{Kind: "quarantined"}
+	case name == datadir.AdminKeyFile:
+		return Entry{Kind: "temporary", Note: "the key for the admin endpoint"}
 	case strings.HasSuffix(name, vfs.TempSuffix):
 		return Entry{Kind: "temporary", Note: "left by an interrupted write"}
 	}

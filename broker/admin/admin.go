@@ -173,7 +173,6 @@ func New(o Options) *Server {
 	s.registerRecovery(mux)
 	s.http = &http.Server{
 		Handler:           s.requireCredential(mux),
-		ConnContext:       s.identifyCaller,
 		ReadHeaderTimeout: headerTimeout,
 		WriteTimeout:      writeTimeout,
 		IdleTimeout:       idleTimeout,
@@ -185,6 +184,10 @@ func New(o Options) *Server {
 
 // Attach connects the server to the running node and samples it until Shutdown.
 func (s *Server) Attach(node Source) {
+	if s.callers != nil && s.callers.Key != nil {
+		// The disk may be full when an operator needs the key. A request for it reports the error.
+		_ = s.callers.Key.store()
+	}
 	s.attachOnce.Do(func() {
 		if src, ok := node.(TimelineSource); ok {
 			s.timeline.restore(src, node.Snapshot().NodeID, time.UnixMilli(node.Report().Checkpoint.Time))
@@ -252,6 +255,9 @@ func (s *Server) Serve(l net.Listener) error {
 // connections.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.StopSampling()
+	if s.callers != nil && s.callers.Key != nil {
+		defer s.callers.Key.discard()
+	}
 	if err := s.http.Shutdown(ctx); err != nil {
 		return errors.Join(err, s.http.Close())
 	}

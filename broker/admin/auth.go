@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"net/http/pprof"
@@ -9,16 +8,17 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
+	"chronik.dev/chronik/broker/api/adminv1"
 	"chronik.dev/chronik/broker/security/audit"
 )
 
 // Response bodies for rejected requests.
 const (
 	tokenRequiredText = "this endpoint requires the token from chronik.admin.token.file: Authorization: Bearer TOKEN"
-	ownUserOnlyText   = "the node is secured and has no admin token, so only root and the node's user may ask it, on " +
-		"a node's host; run the command there with sudo, or set chronik.admin.token.file and send that token"
+	ownUserOnlyText   = "the node is secured and has no admin token, so it admits only a chronik command that can " +
+		"read its data directory; run the command on the node's host with sudo, or set chronik.admin.token.file and " +
+		"send that token"
 	foreignHostText = "the Host header is no name of this node; use its IP address or an advertised name, or set " +
 		"chronik.admin.token.file on the node and send that token"
 	localOnlyText = "profiles are restricted: request them from the node's own host, or set " +
@@ -30,22 +30,10 @@ type Callers struct {
 	// Hosts are the names that the Host header may have, besides IP addresses. Any other name may be that of a web page
 	// which resolves to this endpoint, so that a browser would let the page read the response.
 	Hosts []string
-	// IsOwnUser is set if the node is secured. A request then needs a connection for which it is true, or a bearer
-	// token for which IsMemberProof is.
-	IsOwnUser     func(local, remote netip.AddrPort) bool
+	// Key is set if the node is secured. A request then needs the proof of that key, or a bearer token for which
+	// IsMemberProof is true.
+	Key           *HostKey
 	IsMemberProof func(token string) bool // nil without a peer certificate
-}
-
-// ownUserKey is the key of a function in a connection's context, which calls IsOwnUser at most once.
-type ownUserKey struct{}
-
-// identifyCaller implements http.Server.ConnContext.
-func (s *Server) identifyCaller(ctx context.Context, conn net.Conn) context.Context {
-	return context.WithValue(ctx, ownUserKey{}, sync.OnceValue(func() bool {
-		local, localErr := netip.ParseAddrPort(conn.LocalAddr().String())
-		remote, remoteErr := netip.ParseAddrPort(conn.RemoteAddr().String())
-		return localErr == nil && remoteErr == nil && s.callers.IsOwnUser(local, remote)
-	}))
 }
 
 // requireCredential rejects the requests of unauthorized callers, except for the health checks. It also disables
@@ -65,10 +53,24 @@ func (s *Server) requireCredential(next http.Handler) http.Handler {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="chronik"`)
 			http.Error(w, reason, http.StatusUnauthorized)
 		default:
-			s.auditRejection(r, audit.Denied, "CLUSTER_AUTHORIZATION_FAILED")
-			http.Error(w, reason, http.StatusForbidden)
+			s.deny(w, r, reason)
 		}
 	})
+}
+
+// deny rejects a request with the status 403, and offers the key if that would help.
+func (s *Server) deny(w http.ResponseWriter, r *http.Request, reason string) {
+	if reason == ownUserOnlyText {
+		if err := s.callers.Key.challenge(w, r); err != nil {
+			reason = "the node cannot write the key for the commands of its host: " + err.Error() +
+				"; remove that cause, or set chronik.admin.token.file and send that token"
+		}
+	}
+	// The question for the key is the first step of every command. One that cannot read it repeats its request.
+	if w.Header().Get(adminv1.KeyFileHeader) == "" || r.Header.Get(adminv1.KeyProofHeader) != adminv1.AskForKey {
+		s.auditRejection(r, audit.Denied, "CLUSTER_AUTHORIZATION_FAILED")
+	}
+	http.Error(w, reason, http.StatusForbidden)
 }
 
 // findRejection returns why a request may not learn any name, or "" if it may.
@@ -82,7 +84,7 @@ func (s *Server) findRejection(r *http.Request) string {
 		return ""
 	case !s.callers.hasHost(r.Host):
 		return foreignHostText
-	case s.callers.IsOwnUser != nil && !r.Context().Value(ownUserKey{}).(func() bool)():
+	case s.callers.Key != nil && !s.callers.Key.isProvedBy(r):
 		return ownUserOnlyText
 	}
 	return ""

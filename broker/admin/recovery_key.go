@@ -43,18 +43,23 @@ func (k *RecoveryKey) issue() adminv1.Challenge {
 		return adminv1.Challenge{KeyFile: k.path}
 	}
 	key := []byte(rand.Text())
-	// The file is always a new one, because one that exists may be readable by others.
-	_ = k.fs.Remove(k.path)
-	f, err := k.fs.OpenFile(k.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY|vfs.Private)
-	if err == nil {
-		_, err = f.WriteAt(key, 0)
-		err = errors.Join(err, f.Close())
-	}
-	if err != nil {
+	if err := writeKey(k.fs, k.path, key); err != nil {
 		return adminv1.Challenge{KeyFile: k.path, Error: err.Error(), IsDiskFull: errors.Is(err, syscall.ENOSPC)}
 	}
 	k.key, k.expiry = key, time.AfterFunc(keyLifetime, k.Discard)
 	return adminv1.Challenge{KeyFile: k.path}
+}
+
+// writeKey writes a file that only the node's user can read.
+func writeKey(fsys vfs.FS, path string, key []byte) error {
+	// The file is always a new one, because one that exists may be readable by others.
+	_ = fsys.Remove(path)
+	f, err := fsys.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY|vfs.Private)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(key, 0)
+	return errors.Join(err, f.Close())
 }
 
 // redeem reports whether a proof is valid, and then discards the key.

@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/broker/cluster/peer"
 	"chronik.dev/chronik/broker/config"
 	"chronik.dev/chronik/broker/security/certs"
+	"chronik.dev/chronik/broker/storage/datadir"
 )
 
 const adminKey = "chronik.admin.listener"
@@ -63,7 +64,7 @@ func (s *server) listenAdmin() error {
 			return errors.Join(err, l.Close())
 		}
 	}
-	if o.Callers != nil && o.Callers.IsOwnUser == nil {
+	if o.Callers != nil && !s.cfg.RestrictsClients() {
 		s.warnOpenAdmin(l.Addr())
 	}
 	s.admin = admin.New(o)
@@ -83,8 +84,8 @@ func (s *server) describeCallers() *admin.Callers {
 			c.Hosts = append(c.Hosts, name)
 		}
 	}
-	if s.cfg.RestrictsClients() {
-		c.IsOwnUser = s.host.IsOwnUser
+	if s.cfg.RestrictsClients() && !s.host.IsNetworkPrivate {
+		c.Key = admin.NewHostKey(s.host.FS, s.node.keyPath(datadir.AdminKeyFile))
 		// The peer listener reports a certificate that cannot be loaded.
 		if member, _ := peer.LoadConfiguredTLS(s.cfg, slog.New(slog.DiscardHandler)); member != nil {
 			c.IsMemberProof = member.IsProof

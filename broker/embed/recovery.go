@@ -196,9 +196,14 @@ func (s *server) auditWhileWaiting(e audit.Event) {
 
 // newRecoveryKey returns the credential for the admin endpoint.
 func (n *Node) newRecoveryKey() *admin.RecoveryKey {
-	path := filepath.Join(n.Config.DataDir(), datadir.RecoveryKeyFile)
+	return admin.NewRecoveryKey(n.Host.FS, n.keyPath(datadir.RecoveryKeyFile))
+}
+
+// keyPath returns the path of a file in the data directory, for a command that has another working directory.
+func (n *Node) keyPath(name string) string {
+	path := filepath.Join(n.Config.DataDir(), name)
 	if absolute, err := filepath.Abs(path); err == nil {
-		path = absolute
+		return absolute
 	}
-	return admin.NewRecoveryKey(n.Host.FS, path)
+	return path
 }

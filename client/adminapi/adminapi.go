@@ -13,12 +13,16 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"chronik.dev/chronik/broker/api/adminv1"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/host"
+	"chronik.dev/chronik/internal/vfs"
 )
 
 const (
@@ -31,6 +35,8 @@ type AccessConfig struct {
 	TLS   *tls.Config            // nil for plain HTTP
 	Token func() (string, error) // called for each request, because the token may change; nil for none
 	Dial  host.DialFunc          // nil for TCP
+	// FS has the data directories of this host's nodes, whose keys admit to their endpoints. It may be nil.
+	FS vfs.FS
 	// IsForeign reports whether an endpoint may belong to another cluster, and so gets no token. It may be nil.
 	IsForeign func(address string) bool
 	// ServerNames has the name in the certificate of an endpoint, by its address, if that is not the address's host.
@@ -52,12 +58,16 @@ type Client struct {
 	Address string
 	access  AccessConfig
 	client  *http.Client
+	proof   atomic.Pointer[keyProof] // nil unless the endpoint has asked for its key
 }
 
 // New returns a client of the admin endpoint at HOST:PORT.
 func New(address string, access AccessConfig) *Client {
+	h := &Client{Address: address, access: access}
 	transport := &http.Transport{
-		DialContext:         access.dial,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return access.dial(ctx, network, h.pinAddress(address))
+		},
 		MaxIdleConnsPerHost: 8,
 		IdleConnTimeout:     time.Minute,
 		TLSClientConfig:     access.TLS,
@@ -68,9 +78,8 @@ func New(address string, access AccessConfig) *Client {
 	}
 	// Do not follow redirects: the token must go only to this address.
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &Client{
-		Address: address, access: access, client: &http.Client{Transport: transport, CheckRedirect: noRedirect},
-	}
+	h.client = &http.Client{Transport: transport, CheckRedirect: noRedirect}
+	return h
 }
 
 // Close closes the idle connections, and each other connection when its request has ended.
@@ -113,8 +122,32 @@ func (h *Client) read(ctx context.Context, path string, q url.Values) ([]byte, e
 	return body, err
 }
 
-// send makes a request, and reads the body of its response.
+// send makes a request, and reads the body of its response. It repeats the request if the node asks for its key.
 func (h *Client) send(
+	ctx context.Context, method, path string, q url.Values, content []byte, header http.Header,
+) (resp *http.Response, body []byte, err error) {
+	var endpoint net.Addr
+	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { endpoint = c.Conn.RemoteAddr() }}
+	withProof := func(proof string) http.Header {
+		all := header.Clone()
+		if proof != "" {
+			all.Set(adminv1.KeyProofHeader, proof)
+		}
+		return all
+	}
+	resp, body, err = h.sendOnce(httptrace.WithClientTrace(ctx, trace), method, path, q, content,
+		withProof(h.currentProof()))
+	if err != nil {
+		h.proof.Store(nil) // the node may have moved to another address
+		return resp, body, err
+	}
+	if h.access.FS == nil || resp.StatusCode != http.StatusForbidden || resp.Header.Get(adminv1.KeyFileHeader) == "" {
+		return resp, body, nil
+	}
+	return h.sendOnce(ctx, method, path, q, content, withProof(h.respondToChallenge(resp.Header, endpoint)))
+}
+
+func (h *Client) sendOnce(
 	ctx context.Context, method, path string, q url.Values, content []byte, header http.Header,
 ) (resp *http.Response, body []byte, err error) {
 	target := url.URL{Scheme: "http", Host: h.Address, Path: path, RawQuery: q.Encode()}

@@ -21,7 +21,7 @@ import (
 // DialFunc opens a connection, like net.Dialer.DialContext.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Host is a machine as one process sees it. All fields are required.
+// Host is a machine as one process sees it. All fields are required, except IsNetworkPrivate.
 type Host struct {
 	// FS has the data directories, archives in directories, and plans. Configuration files, keys and certificates are
 	// always read from the operating system.
@@ -32,9 +32,9 @@ type Host struct {
 	// Listen returns a listener that has the method SetDeadline, like net.TCPListener.
 	Listen   func(network, address string) (net.Listener, error)
 	Hostname func() (string, error)
-	// IsOwnUser reports whether the other end of a TCP connection is on this host, and belongs to root or to the user
-	// of this process.
-	IsOwnUser func(local, remote netip.AddrPort) bool
+	// IsNetworkPrivate means that only the operator can open connections, so the admin endpoint needs no key. It holds
+	// only in the simulation, whose operator has a machine of its own.
+	IsNetworkPrivate bool
 	// Now is the wall clock, which may be wrong. Durations are measured with the time package.
 	Now func() time.Time
 	// Memory returns how many bytes the process may use, or 0 if that is unknown.
@@ -66,7 +66,6 @@ func OS() Host {
 		Lookup:       net.DefaultResolver.LookupNetIP,
 		Listen:       net.Listen,
 		Hostname:     os.Hostname,
-		IsOwnUser:    isOwnUser,
 		Now:          time.Now,
 		Memory:       usableMemory,
 		ReviseDisk:   func(measured Disk) Disk { return measured },

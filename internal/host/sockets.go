@@ -3,7 +3,6 @@ package host
 import (
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/prometheus/procfs"
@@ -38,22 +37,4 @@ func ListSockets() (all []Socket) {
 		}
 	}
 	return all
-}
-
-// isOwnUser implements Host.IsOwnUser.
-func isOwnUser(local, remote netip.AddrPort) bool {
-	local = netip.AddrPortFrom(local.Addr().Unmap().WithZone(""), local.Port())
-	remote = netip.AddrPortFrom(remote.Addr().Unmap().WithZone(""), remote.Port())
-	if !remote.Addr().IsLoopback() && remote.Addr() != local.Addr() {
-		return false
-	}
-	// The kernel may omit a socket from its list while others are being closed.
-	for range 3 {
-		for _, s := range ListSockets() {
-			if s.Local == remote && s.Remote == local {
-				return s.UID == 0 || s.UID == os.Geteuid()
-			}
-		}
-	}
-	return false
 }

@@ -181,7 +181,9 @@ func readInput(fsys vfs.FS, dir string, in Input, hash func(path string) (*FileS
 	h := sha256.New()
 	for _, child := range infos {
 		// What applying a plan creates must not make the plan stale.
-		own := []string{datadir.RepairsDir, datadir.UnfinishedDir, kafkadir.LockFile, datadir.RecoveryKeyFile}
+		own := []string{
+			datadir.RepairsDir, datadir.UnfinishedDir, kafkadir.LockFile, datadir.RecoveryKeyFile, datadir.AdminKeyFile,
+		}
 		if in.Name != "." || !slices.Contains(own, child.Name()) {
 			fmt.Fprintln(h, child.Name())
 		}

@@ -13,6 +13,10 @@ const StagedFile = "recovery.json"
 // RecoveryKeyFile holds a secret for a moment. A command that can read it may apply a recovery through the node.
 const RecoveryKeyFile = "recovery-key" + vfs.TempSuffix
 
+// AdminKeyFile holds a secret while a secured node without an admin token runs. A command that can read it may use the
+// node's admin endpoint.
+const AdminKeyFile = "admin-key" + vfs.TempSuffix
+
 // Decision is what has become of a staged recovery. One node, the decider, stores each decision first, and the others
 // copy it.
 type Decision string

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/netip"
 	"os"
 	"regexp"
 	"slices"
@@ -77,11 +76,12 @@ func (p *Process) Host() host.Host {
 		Lookup:       lookUpNothing,
 		Listen:       p.listen,
 		Hostname:     func() (string, error) { return addressOf(p.hostNumber, 0).IP.String(), nil },
-		IsOwnUser:    func(_, _ netip.AddrPort) bool { return true }, // the operator may do everything
 		Now:          p.machine.now,
 		NotifyStop:   context.WithCancel,
 		NotifyReload: func() (<-chan os.Signal, func()) { return nil, func() {} },
 		ReviseDisk:   host.OS().ReviseDisk,
+
+		IsNetworkPrivate: true,
 	}
 }
 

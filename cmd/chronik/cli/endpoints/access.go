@@ -33,6 +33,7 @@ type Access struct {
 	NoPrompt                     bool // fail instead of prompting for a password
 	Dial                         host.DialFunc
 
+	fs    vfs.FS          // see adminapi.AccessConfig
 	local *localnode.Node // its CAs apply if no file names others
 	tls   *tls.Config     // loaded only once, because loading may prompt for a password
 	token func() (string, error)
@@ -45,7 +46,8 @@ type Access struct {
 func NewAccess(ctx context.Context, target contexts.Target) Access {
 	return Access{
 		CA: target.AdminCA, TokenFile: target.AdminTokenFile, CommandConfig: target.CommandConfig,
-		Dial: output.HostOf(ctx).Dial, local: target.Local, hosts: newClusterHosts(ctx, target),
+		Dial: output.HostOf(ctx).Dial, fs: output.HostOf(ctx).FS, local: target.Local,
+		hosts: newClusterHosts(ctx, target),
 	}
 }
 
@@ -66,7 +68,7 @@ func (o *Access) AddBrokers(brokers kadm.BrokerDetails) {
 // Resolve returns the TLS configuration and the token for the endpoints. It also strips the scheme from each
 // element of addresses, leaving HOST:PORT.
 func (o *Access) Resolve(addresses []string) (access adminapi.AccessConfig, err error) {
-	access.Dial = o.Dial
+	access.Dial, access.FS = o.Dial, o.fs
 	ca := o.CA
 	token := o.TokenFile
 	for i, address := range addresses {
