@@ -166,6 +166,7 @@ func addScrapedProblems(ctx context.Context, n *node.Node, to problemSet) error 
 	if err != nil {
 		return err
 	}
+	req.Header.Set("Authorization", "Bearer "+adminToken)
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err

@@ -36,6 +36,9 @@ const (
 	requestLimit = 15 * time.Second
 )
 
+// adminToken admits Prometheus to the nodes that have an authorizer or a SASL listener.
+const adminToken = "monitoring"
+
 // nodeSettings make the nodes small, and their periodic work frequent.
 var nodeSettings = []string{
 	"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
@@ -86,12 +89,19 @@ func newCluster(ctx context.Context, bin, dir string) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The commands get the token from the environment. A node without one ignores it.
+	tokenFile := filepath.Join(dir, "admin-token")
+	err = errors.Join(os.WriteFile(tokenFile, []byte(adminToken), 0o600),
+		os.Setenv("CHRONIKD_ADMIN_TOKEN_FILE", tokenFile))
+	if err != nil {
+		return nil, err
+	}
 	c := &cluster{Cluster: nodes, ports: ports, nextPort: base + 3*nodeCount}
 	for i, n := range c.Nodes {
 		c.secure = append(c.secure, c.spareAddress())
 		n.Timeout = waitLimit
 		n.Settings = append(append(n.Settings, node.SmallFiles...), nodeSettings...)
-		n.Settings = append(n.Settings, "ssl.keystore.location="+keystoreOf(n),
+		n.Settings = append(n.Settings, "ssl.keystore.location="+keystoreOf(n), "chronik.admin.token.file="+tokenFile,
 			fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_SSL://%s", n.Listen, c.secure[i]))
 		if err := errors.Join(mountTmpfs(n.Dir), writeCertificate(n, 365*24*time.Hour)); err != nil {
 			return nil, err
@@ -114,7 +124,7 @@ func newCluster(ctx context.Context, bin, dir string) (*cluster, error) {
 		return nil, err
 	}
 	c.tiered.Settings = append(c.tiered.Settings, "chronik.archive.key.file="+keyFileOf(c.tiered),
-		"chronik.checkpoint.interval.ms=1000")
+		"chronik.checkpoint.interval.ms=1000", "chronik.admin.token.file="+tokenFile)
 	if err := useKeys(c.tiered, "old"); err != nil {
 		return nil, err
 	}

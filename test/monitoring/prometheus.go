@@ -31,6 +31,7 @@ const prometheusConfig = `global: {scrape_interval: 1s, evaluation_interval: 500
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: %s
+    authorization: {credentials: ` + adminToken + `}
     static_configs:
       - targets: [%s]
   - job_name: chronik-single
@@ -43,6 +44,7 @@ scrape_configs:
     static_configs:
       - targets: [%q]
   - job_name: chronik-tiered
+    authorization: {credentials: ` + adminToken + `}
     static_configs:
       - targets: [%q]
   - job_name: chronik-pair
