@@ -227,8 +227,8 @@ func (c *Copy) findStaleKeys(producers []int64) error {
 	for hash, at := range live {
 		stale.add(hash, at.partition, at.offset)
 	}
-	c.noteShortfall(Stale, stale.count(), "the target keeps %s that the source has deleted, and whose tombstones "+
-		"have expired before a run could copy them; write tombstones for them, or copy to a new topic",
+	c.noteShortfall(Stale, stale.count(), "the target keeps %s that the source no longer has, as after their "+
+		"tombstones have expired before a run could copy them; write tombstones for them, or copy to a new topic",
 		stale.describe(c.Target.Topic))
 	return err
 }

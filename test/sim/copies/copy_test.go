@@ -239,7 +239,7 @@ var acceptFlag = regexp.MustCompile(`--accept (\w+)`)
 // justifications has, for each kind of shortfall, the hazards of which one must have occurred.
 var justifications = map[string][]string{
 	"missing":   {"deletion"},
-	"stale":     {"compaction"},
+	"stale":     {"compaction", "restore"},
 	"repeated":  {"restore"},
 	"reordered": {"partial run", "wider source", "restore"},
 	"reverted":  {"partial run", "wider source", "restore", "writer"},
