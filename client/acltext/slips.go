@@ -13,11 +13,11 @@ import (
 var (
 	// plainList matches ordinary names with separators. A distinguished name has "=", so it is none. A space alone
 	// separates nothing, because a person's name or a client ID may have one.
-	plainList = regexp.MustCompile(`^[\[{]?[\pL\pN_.@:/*" -]*([,;\n\r\t][\pL\pN_.@:/*" -]*)+[\]}]?$`)
+	plainList = regexp.MustCompile(`^[\[{]?[\pL\pN_.@:/*"' -]*([,;\n\r\t][\pL\pN_.@:/*"' -]*)+[\]}]?$`)
 	// secondItem matches the beginning of another principal, resource or entity.
 	secondItem = regexp.MustCompile(
 		`(?i)[,;\s](user|topic|group|txn|transactional-id|client|client-id|address|ip):\S`)
-	variable = regexp.MustCompile(`\$\{[\w.]+\}|\{\{.*\}\}|^\$[A-Z_]+$`)
+	variable = regexp.MustCompile(`\$\{[\w.]+\}|\{\{.*\}\}|\$\(\w+\)|^\$[A-Z_][A-Z\d_]*$|<no value>`)
 	// spacedSubject matches a distinguished name with white space after a separating comma.
 	spacedSubject = regexp.MustCompile(`(?s)^[A-Za-z]+=.*[^\\],\s+[A-Za-z]+=`)
 )
@@ -53,6 +53,8 @@ func CheckUser(name string) error {
 	case name != acl.Wildcard && (strings.HasSuffix(name, "*") || strings.HasPrefix(name, "*@")):
 		return fmt.Errorf("%.300q would match only a user of exactly that name, because a principal has no prefixes "+
 			"or patterns; name each user", name)
+	case strings.HasPrefix(name, "User:"):
+		return fmt.Errorf("%.300q follows User: already; write that prefix once", name)
 	case spacedSubject.MatchString(name):
 		return fmt.Errorf("%.300q has white space after a comma, which the subject of a certificate does not; "+
 			"remove it", name)

@@ -3,12 +3,14 @@ package logread
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/itchyny/gojq"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/client/schemas"
@@ -75,6 +77,16 @@ func (f *Filter) addForValue(isMet func([]byte) bool) {
 	*f = append(*f, func(r *kgo.Record, decoded *schemas.Record) (bool, error) {
 		value := decoded.DecodedValue.Searchable(r.Value)
 		return value != nil && isMet(value), nil
+	})
+}
+
+// ReadsClock reports whether the time of a run can decide which records it selects.
+func (o *Criteria) ReadsClock() bool {
+	return slices.ContainsFunc(o.Expressions, func(text string) bool {
+		// gojq has no function that walks its syntax tree.
+		query, _ := gojq.Parse(text)
+		tree, _ := json.Marshal(query)
+		return bytes.Contains(tree, []byte(`"Func":{"Name":"now"`))
 	})
 }
 

@@ -89,6 +89,9 @@ func (c *Copy) begin(ctx context.Context, connect Connect) (*writer, error) {
 			err = fmt.Errorf("another run of this copy has made progress since the check: %w", err)
 		}
 	}
+	if err == nil {
+		w.rivals, err = c.newRivals()
+	}
 	if err != nil {
 		w.session.Close()
 		return nil, err

@@ -30,7 +30,7 @@ func (c *Copy) check() (*Summary, error) {
 	c.noteShortfall(Undecided, p.reader.undecided.Records, "the expression fails on %s, first at %s, so it is unknown "+
 		"whether to copy them; make it decide, as in 'try (EXPRESSION) catch false'",
 		humanize.Count(p.reader.undecided.Records, "record"), p.reader.undecided.First)
-	c.noteShortfall(Split, p.moved, "%s would go to another partition of %s than earlier runs have chosen for their "+
+	c.noteShortfall(Split, p.moved, "%s may go to another partition of %s than earlier records of their "+
 		"keys, because the partitioner or the number of partitions has changed; use the earlier ones, or copy to a "+
 		"new topic", humanize.Count(p.moved, "record"), c.Target.Topic)
 	for _, compare := range []func(*keyTable) error{c.compareWithCovered, c.compareWithTarget} {
@@ -56,28 +56,31 @@ func (c *Copy) check() (*Summary, error) {
 	return p.summarize(), err
 }
 
-// passUntilDecided passes over the records, which is enough once unless the first pass raises a question.
+// passUntilDecided passes over the records. It needs a second pass only if the first one raises a question.
 func (c *Copy) passUntilDecided() (*checkedPass, error) {
-	for keepsAll := false; ; {
-		p, err := c.passOnce(keepsAll)
-		if err != nil {
-			return nil, err
-		}
-		if p.keys.isPartial {
-			if keepsAll, err = c.needsAllKeys(p.keys); err != nil {
-				return nil, err
-			} else if keepsAll {
-				continue
-			}
-		}
-		if isObsolete, err := c.checkDoubts(p.reader.doubted); !isObsolete {
-			return p, err
+	p, err := c.passOnce(nil)
+	if err != nil {
+		return nil, err
+	}
+	isObsolete, err := c.checkDoubts(p.reader.doubts)
+	if isObsolete {
+		if p, err = c.passOnce(nil); err == nil {
+			_, err = c.checkDoubts(p.reader.doubts)
 		}
 	}
+	if err != nil || !p.keys.isPartial {
+		return p, err
+	}
+	suspects, err := c.findSuspects(p.keys)
+	if err != nil || len(suspects) == 0 {
+		return p, err
+	}
+	return c.passOnce(suspects)
 }
 
-func (c *Copy) passOnce(keepsAllKeys bool) (*checkedPass, error) {
-	p := &checkedPass{pass: c.newPass("checked"), keys: newKeyTable(keepsAllKeys, c.mergesPartitions())}
+// passOnce keeps the recent keys, or only the given ones.
+func (c *Copy) passOnce(only map[uint64]bool) (*checkedPass, error) {
+	p := &checkedPass{pass: c.newPass("checked"), keys: newKeyTable(only, c.mergesPartitions())}
 	placements := c.plan.listPlacements()
 	for {
 		r, err := p.next()
@@ -140,7 +143,7 @@ func (p *pass) isMoved(r outgoing, earlier keyPlacement) bool {
 
 // checkTotals returns an error if the target would not keep the records of a finished pass together.
 func (c *Copy) checkTotals(p *pass) error {
-	if c.AcceptsDeletion || p.summary.Records == 0 {
+	if c.AcceptsDeletion || c.inheritsRetention || p.summary.Records == 0 {
 		return nil
 	}
 	why := c.limits.retention.CheckSize(slices.Max(slices.Collect(maps.Values(p.bytes))))

@@ -3,6 +3,7 @@ package recordcopy
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,13 +14,36 @@ import (
 	"chronik.dev/chronik/internal/humanize"
 )
 
-// needsAllKeys reports whether the recent keys of a run are too few for its checks.
-func (c *Copy) needsAllKeys(keys *keyTable) (bool, error) {
-	if keys.isUndecided && !c.accepts(c.kindOfReordering()) {
-		return true, nil
+// findSuspects returns the keys that the checks need, beyond the recent ones of a run: its own suspects, those of later
+// records that are covered, and those of other producers in a compacted target.
+func (c *Copy) findSuspects(keys *keyTable) (map[uint64]bool, error) {
+	suspects := keys.suspects
+	if c.accepts(c.kindOfReordering()) {
+		clear(suspects)
+	}
+	add := func(r *logread.Record) error {
+		suspects[hashKey(r.Key)] = true
+		if len(suspects) == recentKeys {
+			c.ExpectManyKeys()
+		}
+		return nil
 	}
 	later, err := c.findLaterCovered(keys)
-	return len(later) > 0 || (c.hasValuesToKeep() && c.Target.mayRead), err
+	for i := 0; i < len(later) && err == nil; i++ {
+		err = c.Source.scanCommitted(later[i], add)
+	}
+	if err == nil && c.hasValuesToKeep() && c.Target.mayRead {
+		err = c.Target.scanCommitted(c.plan.targetLogs, func(r *logread.Record) error {
+			if slices.Contains(c.plan.earlier.Producers, r.ProducerID) {
+				return nil
+			}
+			return add(r)
+		})
+	}
+	if len(suspects) > recentKeys {
+		c.ExpectManyKeys()
+	}
+	return suspects, err
 }
 
 func (c *Copy) kindOfReordering() Kind {
@@ -89,15 +113,19 @@ func (c *Copy) compareWithCovered(keys *keyTable) error {
 			return err
 		}
 	}
-	effect := "their older records would follow"
+	effect, inOrder, apart := "their older records would follow", "copy them all to a new topic", "pass --keep-partitions"
 	if c.limits.mayCompact {
-		effect = "their older values would replace those"
+		effect, apart = "their older values would replace those", "leave those keys out with a filter"
+		inOrder = "a run with a new --name and without a range or filters copies all records again, in order"
+		c.noteShortfall(Split, keys.spread.count(), "%s would go to several partitions of the compacted target, which "+
+			"would keep a value in each; omit --keep-partitions, and use a partitioner for keys",
+			keys.spread.describe(c.Source.Topic))
 	}
-	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have copied newer records of %s, and %s; to "+
-		"copy the whole range again in order, pass a new --name", late.describe(c.Source.Topic), effect)
+	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have copied newer records of %s, and %s; %s",
+		late.describe(c.Source.Topic), effect, inOrder)
 	c.noteShortfall(c.kindOfReordering(), keys.reordered.count(), "%s are in several partitions of the source, whose "+
-		"timestamps do not rise; the newer records would come first, and %s; pass --keep-partitions",
-		keys.reordered.describe(c.Source.Topic), effect)
+		"timestamps do not rise; the newer records would come first, and %s; %s",
+		keys.reordered.describe(c.Source.Topic), effect, apart)
 	return nil
 }
 
@@ -111,8 +139,8 @@ func (c *Copy) wasCopied(r *logread.Record) (bool, error) {
 	if isSelected && c.plan.earlier.Partitions[r.Partition].Covered.contains(r.Offset) {
 		return true, nil
 	}
-	_, isCopied := c.plan.findCopier(r, &decoded)
-	return isCopied, err
+	copier, isCopied := c.plan.findCopier(r, &decoded)
+	return isCopied || (copier != nil && c.omits(r)), err
 }
 
 // hasValuesToKeep reports whether the target may be compacted, and has records.
@@ -130,7 +158,8 @@ func (c *Copy) adviseReading() error {
 // compareWithTarget notes the keys of a compacted target that the run would revert, or put into a second partition.
 // compareWithCovered has ordered the records that this copy has written.
 func (c *Copy) compareWithTarget(keys *keyTable) error {
-	if len(keys.uses) == 0 || !c.hasValuesToKeep() {
+	isDecided := keys.isPartial && keys.only == nil && c.Target.mayRead // by findSuspects
+	if len(keys.uses) == 0 || isDecided || !c.hasValuesToKeep() {
 		return nil
 	}
 	if !c.Target.mayRead {
@@ -188,9 +217,13 @@ func (c *Copy) compareWithTarget(keys *keyTable) error {
 // findStaleKeys notes the keys to which the given producers have given their present value in the target, and which the
 // source no longer has. Compaction has then removed their tombstones before a run could copy them.
 func (c *Copy) findStaleKeys(producers []int64) error {
-	if effective := readSettings(&c.Source, c.Source.Topic); len(effective) > 0 && !isCompacted(effective) {
+	// Retention removes keys without a tombstone.
+	policy := readSettings(&c.Source, c.Source.Topic)["cleanup.policy"]
+	if !c.limits.mayCompact || strings.Contains(policy, "delete") {
 		return nil
 	}
+	c.dropShortfalls(Stale)
+	c.ExpectManyKeys()
 	defer func() {
 		c.plan.hasStaleKeys = slices.ContainsFunc(c.plan.shortfalls, func(s Shortfall) bool {
 			return s.Kind == Stale && !s.Accepted

@@ -14,7 +14,7 @@ import (
 
 // A key takes about 100 bytes.
 const (
-	recentKeys = 200_000
+	recentKeys = 50_000
 	maxKeys    = 5_000_000
 )
 
@@ -48,45 +48,56 @@ type keyUse struct {
 	last               version
 }
 
-// keyTable has the keys of a run. Unless it keeps all, it has only the recent ones, which are enough to check the order
-// of a source whose timestamps mostly rise.
+// keyTable has the recent keys of a run, which are enough to check the order of a source whose timestamps mostly rise.
+// For the other keys, it names the suspects that a second table must keep.
 type keyTable struct {
-	keepsAll, merges bool
-	uses, older      map[uint64][]keyUse // by the hash of the key; the use of its last record is last
+	only        map[uint64]bool // the keys to keep; nil for the recent ones
+	merges      bool
+	uses, older map[uint64][]keyUse // by the hash of the key; the use of its last record is last
 	// These are the newest timestamps in uses and older, and of the keys that have been forgotten.
 	usesMs, olderMs, forgottenMs int64
 
-	isPartial   bool // uses lacks keys
-	isUndecided bool // a record is older than a forgotten one
+	isPartial   bool            // uses lacks keys
+	suspects    map[uint64]bool // the keys with a record that is older than a forgotten one
 	reordered   keySet
+	spread      keySet // the keys that go to several partitions
 	oldestMs    int64
 	firstOffset map[int32]int64 // of a record with a key, by partition of the source
 }
 
-func newKeyTable(keepsAll, merges bool) *keyTable {
+func newKeyTable(only map[uint64]bool, merges bool) *keyTable {
 	return &keyTable{
-		keepsAll: keepsAll, merges: merges, uses: map[uint64][]keyUse{}, usesMs: math.MinInt64, olderMs: math.MinInt64,
-		forgottenMs: math.MinInt64, oldestMs: math.MaxInt64, firstOffset: map[int32]int64{},
+		only: only, merges: merges, uses: map[uint64][]keyUse{}, isPartial: only != nil, suspects: map[uint64]bool{},
+		usesMs: math.MinInt64, olderMs: math.MinInt64, forgottenMs: math.MinInt64, oldestMs: math.MaxInt64,
+		firstOffset: map[int32]int64{},
 	}
 }
 
 // add adds the next record of the run, which has a key.
 func (t *keyTable) add(r outgoing) error {
+	hash, from := hashKey(r.Key), r.origin
 	switch {
-	case len(t.uses) == maxKeys:
-		return exit.Refusedf("the run has more than %s keys, which is more than it can check for their order; copy "+
+	case t.only != nil && !t.only[hash]:
+		return nil
+	case len(t.uses) == maxKeys || len(t.suspects) == maxKeys:
+		return exit.Refusedf("the run would have to compare more than %s keys in order to check their order; copy "+
 			"the records in several runs with --count %d", humanize.Thousands(maxKeys), maxKeys-1)
-	case len(t.uses) == recentKeys && !t.keepsAll:
+	case len(t.uses) == recentKeys && t.only == nil:
 		t.forgottenMs, t.olderMs = t.olderMs, t.usesMs
 		t.older, t.uses, t.isPartial = t.uses, make(map[uint64][]keyUse, recentKeys), true
 	}
-	hash, from := hashKey(r.Key), r.origin
 	uses := t.uses[hash]
 	isNewer := func(u keyUse) bool { return u.source != from.partition && u.newestMs > from.timeMs }
 	if t.merges && (slices.ContainsFunc(uses, isNewer) || slices.ContainsFunc(t.older[hash], isNewer)) {
 		t.reordered.add(hash, from.partition, from.offset)
 	}
-	t.isUndecided = t.isUndecided || (t.merges && from.timeMs < t.forgottenMs)
+	if t.merges && from.timeMs < t.forgottenMs {
+		t.suspects[hash] = true
+	}
+	isElsewhere := func(u keyUse) bool { return u.target != r.Partition }
+	if slices.ContainsFunc(uses, isElsewhere) || slices.ContainsFunc(t.older[hash], isElsewhere) {
+		t.spread.add(hash, from.partition, from.offset)
+	}
 	use := keyUse{source: from.partition, firstOffset: from.offset, oldestMs: from.timeMs, newestMs: from.timeMs}
 	if i := slices.IndexFunc(uses, func(u keyUse) bool { return u.source == from.partition }); i >= 0 {
 		use = uses[i]

@@ -1,17 +1,14 @@
 package recordcopy
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"chronik.dev/chronik/client/logread"
 	"chronik.dev/chronik/client/schemas"
 	"chronik.dev/chronik/internal/exit"
-	"chronik.dev/chronik/internal/humanize"
 )
 
 // lineage is what earlier runs have copied between two topics of these names, under this --name.
@@ -20,6 +17,8 @@ type lineage struct {
 	earlier   *progress // that progress, and what relatives with the same filters have provably copied
 	relatives []*relative
 	dismissed []string // the keys of the relatives about which this run ends the doubt
+	// present has the digests of the doubted records that the target has. It is nil until the target has been read.
+	present map[uint64]bool
 }
 
 // relative is a copy with another key. It has other filters, or one of its topics has another ID, as after a restore.
@@ -163,61 +162,4 @@ func (r *relative) maySelect(record *logread.Record, decoded *schemas.Record) bo
 	}
 	isMatch, _ := r.filter.Matches(&record.Record, decoded, &logread.Undecided{})
 	return isMatch
-}
-
-// checkDoubts notes the records of a pass that relatives may have copied. It reports whether it has found instead that
-// the target has nothing from one of them, which makes the counts of the pass obsolete.
-func (c *Copy) checkDoubts(doubted map[*relative]int64) (isObsolete bool, err error) {
-	var records, newestMs int64
-	cause := "a copy whose filters this one cannot apply has covered their offsets"
-	for _, r := range c.plan.relatives {
-		if doubted[r] == 0 {
-			continue
-		}
-		isAbsent, err := c.lacksAllCopiesOf(r)
-		if err != nil {
-			return false, err
-		}
-		if isAbsent || c.accepts(Repeated) {
-			c.plan.dismissed = append(c.plan.dismissed, r.key)
-		}
-		if isAbsent {
-			r.isDoubted = false
-			return true, nil
-		}
-		if r.hasOtherTopics || r.hasFilter {
-			cause = "an earlier copy between these names has covered their offsets, and one of the topics has been " +
-				"restored, truncated or created again since, or is in another cluster"
-		}
-		records, newestMs = records+doubted[r], max(newestMs, *r.NewestMs)
-	}
-	c.noteShortfall(Repeated, records, "topic %s may already have %s of this run, because %s; to leave them out, pass "+
-		"--from %s", c.Target.Topic, humanize.Count(records, "record"), cause,
-		time.UnixMilli(newestMs+1).UTC().Format("2006-01-02T15:04:05.000Z"))
-	return false, nil
-}
-
-var errFound = errors.New("the record has been found")
-
-// lacksAllCopiesOf reports whether the target is another topic than that of a relative, and has never had its records.
-// Those were written in transactions, by a producer whose ID a restore would have changed.
-func (c *Copy) lacksAllCopiesOf(r *relative) (bool, error) {
-	if !r.hasOtherTopics || r.TargetHash == c.Target.hash() || !c.Target.mayRead {
-		return false, nil
-	}
-	for _, log := range c.plan.targetLogs {
-		if log.First > 0 {
-			return false, nil
-		}
-	}
-	err := c.Target.scanCommitted(c.plan.targetLogs, func(record *logread.Record) error {
-		if record.Outcome != "" {
-			return errFound
-		}
-		return nil
-	})
-	if errors.Is(err, errFound) {
-		return false, nil
-	}
-	return err == nil, err
 }

@@ -53,10 +53,9 @@ func (c *Copy) newPass(verb string) *pass {
 	if c.hasTarget {
 		p.summary.TransactionalID = c.identity.key
 	}
-	for _, wanted := range c.plan.wanted {
-		p.summary.EarlierOffsets += wanted.count()
+	for number, wanted := range c.plan.wanted {
+		p.summary.EarlierOffsets += c.plan.earlier.Partitions[number].Covered.within(wanted).count()
 	}
-	p.summary.EarlierOffsets -= p.reader.total
 	p.placer = &placement.Placer{
 		Topic: c.Target.Topic, Named: c.plan.partitioner, Upcoming: p.reader.yieldUpcoming, SkipsOrder: true,
 		KeepsPartitions: c.KeepsPartitions, IgnoresPartitions: c.IgnoresPartitions,
@@ -187,7 +186,7 @@ func (p *pass) checkTimestamp(r *kgo.Record) error {
 			"--new-timestamps, or run %s", r.Topic, r.Timestamp.UTC().Format(time.RFC3339), key,
 			p.adviseSetting(key, int64(math.MaxInt64)))
 	}
-	if why := p.limits.retention.CheckAge(r.Timestamp, now); why != "" && !p.AcceptsDeletion {
+	if why := p.limits.retention.CheckAge(r.Timestamp, now); why != "" && !p.AcceptsDeletion && !p.inheritsRetention {
 		return exit.Refusedf("topic %s %s; pass --new-timestamps or a later --from, or accept that with --yes", r.Topic,
 			why)
 	}

@@ -15,9 +15,11 @@ type progress struct {
 	Target     string `json:"target"`
 	SourceHash string `json:"source_hash,omitempty"`
 	TargetHash string `json:"target_hash,omitempty"`
-	Name       string `json:"name,omitempty"`
-	Filters    []byte `json:"filters,omitempty"` // sealed
-	IsComplete bool   `json:"complete"`          // the latest run has reached its end
+	// SourceCluster is the hash of the ID of the source's cluster.
+	SourceCluster string `json:"source_cluster,omitempty"`
+	Name          string `json:"name,omitempty"`
+	Filters       []byte `json:"filters,omitempty"` // sealed
+	IsComplete    bool   `json:"complete"`          // the latest run has reached its end
 	keyPlacement
 	// OtherPlacements are those of earlier runs. An operator has accepted that keys leave the AcceptedPlacements.
 	OtherPlacements    []keyPlacement `json:"other_placements,omitempty"`
@@ -98,6 +100,7 @@ func (p *pass) advance(before *progress) *progress {
 	later := before.clone()
 	later.Version, later.Source, later.Target, later.Name = progressVersion, p.Source.Topic, p.Target.Topic, p.Name
 	later.SourceHash, later.TargetHash = p.Source.hash(), p.Target.hash()
+	later.SourceCluster = hashWords(p.Source.clusterID)
 	later.SourcePartitions = len(p.Source.detail.Partitions)
 	later.IsComplete = p.reader.isDone()
 	later.MayLackTombstones = p.plan.hasStaleKeys || p.hasNewHoles()
@@ -129,7 +132,7 @@ func (p *pass) advance(before *progress) *progress {
 func (p *pass) advancePartition(c *cursor, isComplete bool) partitionProgress {
 	before, passed, missing := p.plan.earlier.Partitions[c.partition], p.reader.passed(c), p.plan.missing[c.partition]
 	later := partitionProgress{
-		Covered: before.Covered.plus(passed), Unfinished: map[string]span{},
+		Covered: before.Covered.union(missing.missingIn(passed)), Unfinished: map[string]span{},
 		Landmark: chooseLater(before.Landmark, c.findLandmark()),
 	}
 	maps.Copy(later.Unfinished, before.Unfinished)
@@ -140,7 +143,7 @@ func (p *pass) advancePartition(c *cursor, isComplete bool) partitionProgress {
 	if p.accepts(Missing) {
 		later.Covered = later.Covered.union(missing)
 	} else if len(missing) > 0 {
-		left.First, isFinished = missing[0].First, false
+		left.First, isFinished = min(left.First, missing[0].First), false
 	}
 	later.Unfinished[p.FromText] = left
 	if isFinished {

@@ -26,10 +26,11 @@ const (
 type progressLog struct {
 	committed map[string]*logread.Record // by key
 	open      map[int64]*logread.Record  // by producer ID, until its marker
+	end       int64
 }
 
 func newProgressLog() *progressLog {
-	return &progressLog{map[string]*logread.Record{}, map[int64]*logread.Record{}}
+	return &progressLog{committed: map[string]*logread.Record{}, open: map[int64]*logread.Record{}}
 }
 
 func (l *progressLog) add(r *logread.Record) {
@@ -53,6 +54,15 @@ func (l *progressLog) isOpen(key string) bool {
 		}
 	}
 	return false
+}
+
+// findStableEnd returns the offset of the first record whose transaction is open, or else the end.
+func (l *progressLog) findStableEnd() int64 {
+	end := l.end
+	for _, r := range l.open {
+		end = min(end, r.Offset)
+	}
+	return end
 }
 
 func (l *progressLog) valueOf(key string) []byte {
@@ -123,6 +133,7 @@ func (c *Copy) readProgressLog(s *session.Session) (*progressLog, error) {
 		return nil, err
 	}
 	log := newProgressLog()
+	log.end = offsets[0].End
 	scanner := logread.NewScanner(s, topics[c.ProgressTopic])
 	return log, scanner.ScanAll(0, offsets[0].Start, offsets[0].End, func(r *logread.Record) bool {
 		log.add(r)

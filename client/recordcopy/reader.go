@@ -3,10 +3,12 @@ package recordcopy
 import (
 	"cmp"
 	"container/heap"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"chronik.dev/chronik/client/logread"
@@ -59,17 +61,18 @@ type mergingReader struct {
 	holes       int64 // offsets without a record or a marker
 	skipped     int64
 	undecided   logread.Undecided
-	// copied and doubted count the selected records that a relative has copied, or may have copied.
-	copied, doubted map[*relative]int64
+	copied      map[*relative]int64 // the selected records that a relative has copied
+	doubts      doubts
 }
 
 func (c *Copy) newReader() *mergingReader {
 	r := &mergingReader{
 		Copy: c, scanner: logread.NewScanner(c.Source.Session, c.Source.detail), copied: map[*relative]int64{},
-		doubted: map[*relative]int64{},
+		doubts: newDoubts(),
 	}
 	for _, number := range slices.Sorted(maps.Keys(c.plan.wanted)) {
-		unread := c.plan.earlier.Partitions[number].Covered.missingIn(c.plan.wanted[number])
+		done := c.plan.earlier.Partitions[number].Covered.union(c.plan.missing[number])
+		unread := done.missingIn(c.plan.wanted[number])
 		r.cursors = append(r.cursors, &cursor{partition: number, unread: unread})
 		r.total += unread.count()
 	}
@@ -120,6 +123,9 @@ func (r *mergingReader) fill(c *cursor) error {
 		}
 		return failure == nil && room > 0
 	})
+	if errors.Is(err, kerr.OffsetOutOfRange) {
+		return r.skipDeleted(c, err)
+	}
 	if err := cmp.Or(failure, err); err != nil {
 		return err
 	}
@@ -129,6 +135,20 @@ func (r *mergingReader) fill(c *cursor) error {
 	if next >= unread.End {
 		c.unread = c.unread[1:]
 	}
+	return nil
+}
+
+// skipDeleted continues at the log start if retention has passed a cursor, and otherwise returns the error of the fetch.
+func (r *mergingReader) skipDeleted(c *cursor, failure error) error {
+	logs, err := r.Source.listLogs(false, c.partition)
+	deleted := c.unread.within(span{0, logs[c.partition].First})
+	if err != nil || len(deleted) == 0 {
+		return failure
+	}
+	r.read += deleted.count()
+	c.unread = c.unread.within(span{deleted.end(), c.unread.end()})
+	r.plan.missing[c.partition] = r.plan.missing[c.partition].union(deleted)
+	r.noteMissing()
 	return nil
 }
 
@@ -153,8 +173,12 @@ func (r *mergingReader) selects(record *logread.Record) (bool, error) {
 	switch {
 	case isSure:
 		r.copied[copier]++
+	case copier != nil && r.omits(record):
+		r.doubts.omitted++
+		return false, nil
 	case copier != nil:
-		r.doubted[copier]++
+		r.doubts.byRelative[copier] = true
+		r.doubts.byDigest[computeDigest(&record.Record)]++
 	}
 	return !isSure, nil
 }

@@ -14,6 +14,7 @@ import (
 	"math"
 
 	"chronik.dev/chronik/broker/metadata/acl"
+	"chronik.dev/chronik/client/dataloss"
 	"chronik.dev/chronik/client/logread"
 	"chronik.dev/chronik/client/placement"
 	"chronik.dev/chronik/client/schemas"
@@ -49,6 +50,8 @@ type Copy struct {
 	Source, Target Endpoint
 	Decoder        *schemas.Decoder // for the filters; may be nil
 	Warn           func(lines ...string)
+	// ExpectManyKeys is called before the copy needs more memory than its buffers take.
+	ExpectManyKeys func()
 	// ShowProgress is told how many offsets have been checked or copied.
 	ShowProgress func(verb string, done, total int, noun string)
 
@@ -56,8 +59,10 @@ type Copy struct {
 	limits    targetLimits
 	creation  *NewTopic // nil unless this run creates the target
 	hasTarget bool
-	identity  identity
-	plan      *plan
+	// inheritsRetention means that the target is like the source, and deletes only what the source is about to delete.
+	inheritsRetention bool
+	identity          identity
+	plan              *plan
 }
 
 // plan is what a run has found out before it writes.
@@ -70,6 +75,7 @@ type plan struct {
 	largest      int            // the size of a batch with the largest record
 	holes        int64          // the offsets to copy that have no record
 	hasStaleKeys bool           // that no operator has accepted
+	progressEnd  int64          // the offset of the progress topic from which the plan does not know the outcome
 	isNeeded     bool           // the run changes the target or the progress
 }
 
@@ -103,6 +109,10 @@ type Summary struct {
 func (c *Copy) Plan() (summary *Summary, err error) {
 	if c.filter, err = c.Criteria.Compile(); err != nil {
 		return nil, err
+	}
+	if c.Criteria.ReadsClock() {
+		return nil, exit.Usagef("--where uses now, but no later run would look again at a record that this one " +
+			"leaves out; select by age with --from and --until")
 	}
 	if err := c.Source.lookUp(acl.Read); err != nil {
 		return nil, err
@@ -140,13 +150,17 @@ func (c *Copy) lookUpTarget() error {
 			"restore; name another target, or another cluster with --to-context")
 	}
 	c.hasTarget = true
-	c.limits = newLimits(readSettings(&c.Target, c.Target.Topic), c.AcceptsDeletion)
+	effective := readSettings(&c.Target, c.Target.Topic)
+	c.limits = newLimits(effective, c.AcceptsDeletion)
+	if c.Creates && len(effective) > 0 {
+		c.inheritsRetention = dataloss.NewTarget(readSettings(&c.Source, c.Source.Topic)) == c.limits.retention
+	}
 	return nil
 }
 
 // makePlan sets the plan for the given progress.
 func (c *Copy) makePlan(log *progressLog) (summary *Summary, err error) {
-	c.plan = &plan{partitioner: placement.Find(c.Partitioner), holes: math.MaxInt64}
+	c.plan = &plan{partitioner: placement.Find(c.Partitioner), holes: math.MaxInt64, progressEnd: log.findStableEnd()}
 	if c.hasTarget {
 		if c.plan.targetLogs, err = c.Target.listLogs(true); err != nil {
 			return nil, err

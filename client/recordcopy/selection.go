@@ -15,7 +15,7 @@ import (
 type selection struct {
 	wanted  map[int32]span  // the offsets that the run covers
 	blocked map[int32]int64 // the number of offsets after those that an open transaction blocks
-	missing map[int32]spans // the offsets before those that were deleted, and that no run has covered
+	missing map[int32]spans // the selected offsets that were deleted before a run covered them
 	resumes bool
 }
 
@@ -33,8 +33,6 @@ func (c *Copy) resolveRange() error {
 	}
 	c.plan.selection = selection{wanted: map[int32]span{}, missing: map[int32]spans{}}
 	ranges := map[int32]txnstate.Range{}
-	var missing int64
-	var places []string
 	for _, number := range slices.Sorted(maps.Keys(from)) {
 		log, before := from[number], c.plan.earlier.Partitions[number]
 		if err := c.checkNotTruncated(number, span{log.Start, log.End}, before); err != nil {
@@ -47,14 +45,8 @@ func (c *Copy) resolveRange() error {
 		end := min(log.End, until[number].Offset)
 		ranges[number] = txnstate.Range{First: max(first, log.Start), End: end}
 		c.plan.missing[number] = before.Covered.missingIn(span{first, min(log.Start, end)})
-		for _, gap := range c.plan.missing[number] {
-			missing += gap.count()
-			places = append(places, fmt.Sprintf("%s-%d from offset %d to %d", topic, number, gap.First, gap.End-1))
-		}
 	}
-	c.noteShortfall(Missing, missing, "the source has deleted %s that no run has copied, in %s; if the archive has "+
-		"them, bring them back with %s", humanize.Count(missing, "offset"), humanize.FirstFew(places, 3),
-		s.Quoted("undelete records", topic))
+	c.noteMissing()
 	readable, err := txnstate.FindReadable(s, c.Source.detail, ranges)
 	if err != nil {
 		return err
@@ -67,6 +59,23 @@ func (c *Copy) resolveRange() error {
 		c.noteShortfall(Blocked, offsets, "%s", readable.DescribeBlocked(s, topic))
 	}
 	return nil
+}
+
+// noteMissing counts the missing offsets of the plan.
+func (c *Copy) noteMissing() {
+	var missing int64
+	var places []string
+	for _, number := range slices.Sorted(maps.Keys(c.plan.missing)) {
+		for _, gap := range c.plan.missing[number] {
+			missing += gap.count()
+			places = append(places,
+				fmt.Sprintf("%s-%d from offset %d to %d", c.Source.Topic, number, gap.First, gap.End-1))
+		}
+	}
+	c.dropShortfalls(Missing)
+	c.noteShortfall(Missing, missing, "the source has deleted %s that no run has copied, in %s; if the cluster has an "+
+		"archive, %s may bring them back", humanize.Count(missing, "offset"), humanize.FirstFew(places, 3),
+		c.Source.Quoted("undelete records", c.Source.Topic))
 }
 
 // findFirst returns the offset at which the range begins in a partition. The log may have deleted it.

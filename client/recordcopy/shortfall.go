@@ -14,6 +14,7 @@ type Kind string
 // The kinds of shortfalls that a run would cause. It is refused before it writes.
 const (
 	Repeated  Kind = "repeated"  // records that the target may have already
+	Omitted   Kind = "omitted"   // such records that are left out, because the target has equal ones
 	Reordered Kind = "reordered" // keys whose older record would follow a newer one
 	Reverted  Kind = "reverted"  // the same in a compacted target, where the older value would remain
 	Split     Kind = "split"     // records that would go to another partition than earlier ones of their key
@@ -31,8 +32,8 @@ const (
 // Kinds returns the kinds of all shortfalls.
 func Kinds() []string {
 	return []string{
-		string(Blocked), string(Exposed), string(Missing), string(Reordered), string(Repeated), string(Reverted),
-		string(Split), string(Stale), string(Undecided),
+		string(Blocked), string(Exposed), string(Missing), string(Omitted), string(Reordered), string(Repeated),
+		string(Reverted), string(Split), string(Stale), string(Undecided),
 	}
 }
 
@@ -47,6 +48,11 @@ type Shortfall struct {
 
 func (c *Copy) accepts(kind Kind) bool {
 	return slices.Contains(c.Accepted, kind) || (kind == Reordered && c.IgnoresPartitions)
+}
+
+// dropShortfalls removes a kind from the plan, so that it can be counted again.
+func (c *Copy) dropShortfalls(kind Kind) {
+	c.plan.shortfalls = slices.DeleteFunc(c.plan.shortfalls, func(s Shortfall) bool { return s.Kind == kind })
 }
 
 // noteShortfall adds a shortfall to the plan, unless its count is 0.

@@ -109,8 +109,10 @@ func (c *Copy) planCreation() error {
 	t := &NewTopic{len(c.Source.detail.Partitions), countReplicas(c.Source.detail, len(c.Target.brokers)),
 		map[string]string{}}
 	for _, e := range settings.FromSource(entries, "topic") {
-		// The throttles of a reassignment name the replicas of the source.
-		if e.Value != nil && !strings.HasSuffix(e.Key, ".replication.throttled.replicas") {
+		// The throttles of a reassignment name the replicas of the source, and another cluster may have no archive.
+		isThrottle := strings.HasSuffix(e.Key, ".replication.throttled.replicas")
+		isTiering := strings.HasPrefix(e.Key, "remote.") || strings.HasPrefix(e.Key, "local.retention.")
+		if e.Value != nil && !isThrottle && (!isTiering || c.Source.clusterID == c.Target.clusterID) {
 			t.Settings[e.Key] = *e.Value
 		}
 	}
@@ -127,7 +129,7 @@ func (c *Copy) planCreation() error {
 		}
 	}
 	maps.Copy(effective, t.Settings)
-	c.creation, c.limits = t, newLimits(effective, c.AcceptsDeletion)
+	c.creation, c.limits, c.inheritsRetention = t, newLimits(effective, c.AcceptsDeletion), true
 	c.Target.detail = kadm.TopicDetail{Topic: c.Target.Topic, Partitions: c.Source.detail.Partitions}
 	return nil
 }

@@ -28,7 +28,8 @@ type writer struct {
 	*Copy
 	session *session.Session
 	stored  *progress // the committed progress, with the offsets of its transaction
-	watch   *watch    // nil unless the target may be compacted
+	rivals  *rivals
+	watch   *watch // nil unless the target may be compacted
 }
 
 // openWriter ends the transaction of an earlier run and fences that run, so the progress must be read after it.
@@ -75,11 +76,14 @@ func (w *writer) commit(records []outgoing, after *progress) error {
 	if err := s.BeginTransaction(); err != nil {
 		return w.explain("begin a transaction", err)
 	}
-	err := w.send(records, after)
+	offset, err := w.send(records, after)
 	if err != nil {
 		s.RenewTimeout()
 		err = w.explain("write to "+w.Target.Topic, err)
-	} else if w.watch != nil {
+	} else {
+		err = w.rivals.check(records, offset)
+	}
+	if err == nil && w.watch != nil {
 		err = w.watch.check(records, after.Producers)
 	}
 	s.RenewTimeout()
@@ -102,12 +106,12 @@ func (w *writer) commit(records []outgoing, after *progress) error {
 	return nil
 }
 
-// send adds the records to the progress, sends both, and waits for the responses.
-func (w *writer) send(records []outgoing, after *progress) error {
+// send adds the records to the progress, sends both, and waits for the responses. It returns the progress's offset.
+func (w *writer) send(records []outgoing, after *progress) (offset int64, err error) {
 	s := w.session
 	producer, _, err := s.ProducerID(s.Ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if len(records) > 0 {
 		after.Producers = addDistinct(after.Producers, producer)
@@ -122,12 +126,13 @@ func (w *writer) send(records []outgoing, after *progress) error {
 	}
 	value, err := json.Marshal(after)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	results := make(chan error, len(records)+1)
 	report := func(_ *kgo.Record, err error) { results <- err }
 	// The progress is first, because a quota delays only the requests after a large one.
-	s.Produce(s.Ctx, &kgo.Record{Topic: w.ProgressTopic, Key: []byte(w.identity.key), Value: value}, report)
+	stored := &kgo.Record{Topic: w.ProgressTopic, Key: []byte(w.identity.key), Value: value}
+	s.Produce(s.Ctx, stored, report)
 	for _, r := range records {
 		s.Produce(s.Ctx, r.Record, report)
 	}
@@ -136,7 +141,10 @@ func (w *writer) send(records []outgoing, after *progress) error {
 	for i := 0; i < cap(results) && err == nil; i++ {
 		err = <-results
 	}
-	return err
+	if err != nil {
+		return 0, err
+	}
+	return stored.Offset, nil
 }
 
 func isFenced(err error) bool {

@@ -184,18 +184,69 @@ func TestCopyContinuesMinimalProgress(t *testing.T) {
 		c.MustRun("topic create source target --partitions 1")
 		c.MustRun("topic create _chronik_copies --partitions 1 --set cleanup.policy=compact")
 		c.MustRun("produce source -K : k:a k:b k:c")
+		c.MustRun("topic copy source target --until 2 --progress-topic elsewhere --apply")
 		var plan struct{ Data recordcopy.Summary }
 		w.Must(json.Unmarshal([]byte(c.MustRun("topic copy source target -o json")), &plan))
 		const value = `{"version":1,"source":"source","target":"target","complete":true,` +
 			`"partitions":{"0":{"covered":[{"first":0,"end":2}]}}}`
 		c.MustRun(fmt.Sprintf("produce _chronik_copies -K = '%s=%s'", plan.Data.TransactionalID, value))
 		if r := c.Run("topic copy source target --key k"); r.Code != exit.Refused ||
-			!strings.Contains(r.Stderr, "may already have 2 records") {
+			!strings.Contains(r.Stderr, "may have received 2 records") {
 			w.T.Errorf("a run with other filters has ended with %d, want a refusal of 2 records: %s", r.Code, r.Output())
 		}
 		c.MustRun("topic copy source target --apply")
-		if got := c.MustRun("consume target --until-end"); got != "c\n" {
-			w.T.Errorf("the target has %q, want only the record that the progress does not cover", got)
+		if got := c.MustRun("consume target --until-end"); got != "a\nb\nc\n" {
+			w.T.Errorf("the target has %q, want each record once", got)
+		}
+	})
+}
+
+func TestCopyBesideOtherFilters(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		f := newCopyFixture(w, 1)
+		all := f.newTarget("target")
+		filtered := all
+		filtered.Line += " --key-regex ''"
+		for _, run := range []*world.Process{w.Start(all), w.Start(filtered)} {
+			if r := run.Wait(); r.Code != 0 && !strings.Contains(r.Stderr, "with other filters is copying") {
+				w.T.Errorf("one run has failed, and does not name the other: %s", r.Stderr)
+			}
+		}
+		w.Must(w.Exec(all).Err())
+		f.expectCopy("target")
+	})
+}
+
+// The quota makes the copy slow enough for a deletion between its two fetches of a partition.
+func TestCopyGoesOnAfterDeletion(t *testing.T) {
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := w.NewCluster(1, clitest.Settings...)
+		c.Start()
+		c.AwaitHealthy()
+		c.MustRun("topic create source target --partitions 1")
+		noise, random := make([]byte, 450_000), rand.NewChaCha8([32]byte{})
+		for range 5 {
+			_, _ = random.Read(noise)
+			w.Must(w.Exec(world.Command{
+				Line: "produce source -b " + c.Bootstrap(), Stdin: base64.StdEncoding.EncodeToString(noise) + "\n",
+			}).Err())
+		}
+		c.MustRun("quota set clients produce=20KiB/s")
+		line := "topic copy source target --apply -b " + c.Bootstrap()
+		run := w.Start(world.Command{Line: line})
+		time.Sleep(5 * time.Second)
+		c.MustRun("topic delete-records source --before 4 --yes")
+		time.Sleep(2 * time.Minute)
+		for _, r := range []world.Result{run.Wait(), w.Exec(world.Command{Line: line})} {
+			if r.Code != exit.Incomplete || !strings.Contains(r.Stderr, " to 3; ") {
+				w.T.Errorf("a run has ended with %d, want the missing offsets up to 3: %s", r.Code, r.Output())
+			}
+		}
+		if got := c.MustRun("consume target --until-end --from -2"); !strings.HasSuffix(got,
+			base64.StdEncoding.EncodeToString(noise)+"\n") {
+			w.T.Error("the target does not end with the last record of the source")
 		}
 	})
 }

@@ -196,8 +196,8 @@ func (o *consumeOptions) run(a *output.App, cmd *cobra.Command, topic string) er
 	failure := c.runUntilPipeCloses(ctx, s.Address, opts, position)
 	if failure == nil && c.reason == "end" && end.CountBlocked() > 0 {
 		c.reason = "transaction"
-		failure = exit.Errorf(exit.Incomplete, "stopped before the end: %s; or pass --isolation uncommitted",
-			end.DescribeBlocked(s, topic))
+		failure = exit.Errorf(exit.Incomplete, "stopped before the end: %s; --isolation uncommitted reads on, and "+
+			"also prints the records of open and aborted transactions", end.DescribeBlocked(s, topic))
 	}
 	if err := closeOutput(); err != nil {
 		return err

@@ -117,6 +117,9 @@ func (o *copyOptions) validate(a *output.App, cmd *cobra.Command) (err error) {
 		}
 		o.Accepted = append(o.Accepted, recordcopy.Kind(kind))
 	}
+	if slices.Contains(o.Accepted, recordcopy.Omitted) && slices.Contains(o.Accepted, recordcopy.Repeated) {
+		return usage.Errorf("--accept omitted leaves out the records that repeated copies again; choose one of them")
+	}
 	now := time.Now()
 	if o.From, err = remote.ParsePosition("--from", o.FromText, now); err != nil {
 		return err
@@ -158,7 +161,7 @@ func (o *copyOptions) run(a *output.App, cmd *cobra.Command, source, target stri
 	}
 	bar := a.NewProgress()
 	defer bar.Close()
-	c := &recordcopy.Copy{Options: o.Options, ShowProgress: bar.Count}
+	c := &recordcopy.Copy{Options: o.Options, ShowProgress: bar.Count, ExpectManyKeys: output.LiftHeapLimit}
 	c.Source.Topic = source
 	c.Target.Topic = target
 	c.Warn = func(lines ...string) {

@@ -19,6 +19,7 @@ type copyRun struct {
 	count          int
 	newTimestamps  bool
 	acceptsMissing bool
+	acceptsOmitted bool
 }
 
 // copyState is what the test remembers of earlier runs.
@@ -50,11 +51,12 @@ func (r copyRun) line() string {
 	add(r.count > 0, fmt.Sprint("--count ", r.count))
 	add(r.newTimestamps, "--new-timestamps")
 	add(r.acceptsMissing, "--accept missing")
+	add(r.acceptsOmitted, "--accept omitted")
 	return line
 }
 
 func (h *history) copyRecords() {
-	run := copyRun{newTimestamps: h.oneIn(5), acceptsMissing: h.oneIn(8)}
+	run := copyRun{newTimestamps: h.oneIn(5), acceptsMissing: h.oneIn(8), acceptsOmitted: h.oneIn(2)}
 	drawTime := func() time.Time { return h.records[1+h.Rand.IntN(len(h.records))].at.Truncate(time.Millisecond) }
 	switch h.Rand.IntN(12) {
 	case 0:
@@ -241,6 +243,7 @@ var justifications = map[string][]string{
 	"missing":   {"deletion"},
 	"stale":     {"compaction", "restore"},
 	"repeated":  {"restore"},
+	"omitted":   {"restore"},
 	"reordered": {"partial run", "wider source", "restore"},
 	"reverted":  {"partial run", "wider source", "restore", "writer"},
 	"split":     {"wider target", "restore", "writer"},

@@ -1,6 +1,7 @@
 package output
 
 import (
+	"math"
 	"os"
 	"runtime/debug"
 )
@@ -24,5 +25,15 @@ func LimitHeap() {
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(streamHeapBytes)
+	}
+}
+
+// LiftHeapLimit ends LimitHeap for a command that finds it must keep more. It would otherwise collect all the time.
+func LiftHeapLimit() {
+	if OwnsProcess && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(math.MaxInt64)
+	}
+	if OwnsProcess && os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(50)
 	}
 }
