@@ -36,6 +36,8 @@ type NodeRow struct {
 
 	Kafka   []string `json:"kafka,omitempty"`   // the configured addresses of its listeners
 	Process string   `json:"process,omitempty"` // random for each process
+	// ClusterID is empty if the node's directory has no identity.
+	ClusterID string `json:"cluster_id,omitempty"`
 	// IsRejected means that a silent node runs, but that a certificate keeps it from responding.
 	IsRejected bool `json:"certificate_rejected,omitempty"`
 	// Admin is the URL of its admin endpoint, if it has one at a fixed port.

@@ -36,7 +36,9 @@ The first of these that is given selects the cluster of a command:
   3.  ` + usage.EnvContext + `, or an address in ` + usage.EnvBootstrap + ` or in the file
       ` + usage.EnvCommandConfig + `. A context and an address together are an error.
   4.  The current context, which 'chronik context use' sets.
-  5.  127.0.0.1:9092.`,
+  5.  127.0.0.1:9092.
+
+A read-only context also guards its cluster if an address selects that cluster.`,
 		Example: `  chronik context set prod --bootstrap db1:9093 --command-config prod.properties
   chronik context use prod
   chronik topic list --context staging`,

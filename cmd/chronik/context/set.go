@@ -43,8 +43,9 @@ func newSetCommand(a *output.App) *cobra.Command {
 The context stores the paths of the files, not their contents. The command warns if other users can
 read a file that holds a secret.
 
-In a context with --read-only, a command that would change the cluster fails with exit code 7. Plans
-and dry runs still work. This guards against mistakes; only ACLs restrict what a user can do.`,
+With --read-only, a command that would change the cluster fails with exit code 7, however it names the
+cluster, unless it uses another context for that cluster. Plans and dry runs still work. This guards
+against mistakes; only ACLs restrict what a user can do.`,
 		Example: `  chronik context set local --bootstrap 127.0.0.1:9092 --use
   chronik context set prod --bootstrap db1:9093,db2:9093 --command-config prod.properties
   chronik context set prod --admin https://db1:9644 --admin-token-file token
@@ -71,7 +72,7 @@ and dry runs still work. This guards against mistakes; only ACLs restrict what a
 	cmd.MarkFlagsMutuallyExclusive("read-only", "read-write")
 	f.BoolVar(&use, "use", false, "also make it the current context")
 	usage.DryRunFlag(cmd, &dryRun)
-	return usage.WithEffect(cmd, changesFile)
+	return usage.WithEffect(cmd, "Changes your contexts file. For a read-only context, it asks the cluster for its ID.")
 }
 
 func setContext(a *output.App, cmd *cobra.Command, name string, given contexts.Settings, use, dryRun bool) error {
@@ -87,6 +88,7 @@ func setContext(a *output.App, cmd *cobra.Command, name string, given contexts.S
 		return err
 	}
 	s, exists := f.Contexts[name]
+	before := s
 	for flag, field := range fieldsByFlag(&s) {
 		if cmd.Flags().Changed(flag) {
 			*field = *fieldsByFlag(&given)[flag]
@@ -99,7 +101,15 @@ func setContext(a *output.App, cmd *cobra.Command, name string, given contexts.S
 	if address == "" {
 		return usage.Errorf("context %s needs an address; pass --bootstrap HOST:PORT", name)
 	}
+	if !s.ReadOnly || s.BootstrapAddress() != before.BootstrapAddress() || s.Admin != before.Admin {
+		s.ClusterID = ""
+	}
 	f.Contexts[name] = s
+	if s.ReadOnly && !dryRun {
+		resolved, _ := f.Lookup(name) // it has just been added
+		s.ClusterID = cmp.Or(remote.FindClusterID(cmd.Context(), name, resolved), s.ClusterID)
+		f.Contexts[name] = s
+	}
 	if use {
 		f.Current = name
 	}

@@ -162,8 +162,7 @@ func (o *recoverOptions) run(ctx context.Context, dirs []string) error {
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	if len(dirs) == 0 && o.apply+o.undo != "" {
-		target, err := o.running.admin.Target()
-		if err := cmp.Or(err, target.CheckWritable()); err != nil {
+		if err := o.running.checkUnguarded(ctx); err != nil {
 			return err
 		}
 	}

@@ -120,6 +120,22 @@ func (c *runningCluster) locateOnce(ctx context.Context) (*endpoints.Endpoint, e
 		"chronik.admin.listener with --admin HOST:PORT; or give it the data directories of the stopped nodes", failure)
 }
 
+// checkUnguarded returns an error if a read-only context guards the cluster.
+func (c *runningCluster) checkUnguarded(ctx context.Context) error {
+	target, err := c.admin.Target()
+	if err != nil {
+		return err
+	}
+	return remote.CheckUnguarded(ctx, target, func() (remote.Cluster, error) {
+		e, err := c.locate(ctx)
+		if err != nil {
+			return remote.Cluster{}, err
+		}
+		defer e.Close()
+		return remote.DescribeEndpoint(e), nil
+	})
+}
+
 // Plan asks a node for a plan.
 func (c *runningCluster) Plan(ctx context.Context, choice clusterplan.Choice) (*clusterplan.Plan, error) {
 	e, err := c.locate(ctx)

@@ -20,7 +20,9 @@ import (
 	"chronik.dev/chronik/broker/storage/finding"
 	"chronik.dev/chronik/client/acltext"
 	"chronik.dev/chronik/cmd/chronik/cli/inspect"
+	"chronik.dev/chronik/cmd/chronik/cli/contexts"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
+	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/planning"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/advice"
@@ -274,6 +276,12 @@ func (o *walReplayOptions) runCluster(ctx context.Context, a *output.App, dir st
 	}
 	dialer.Dial = a.Host.Dial
 	output.WarnEach(a.Context(ctx), dialer.Warnings())
+	if !o.dryRun {
+		describe := func() (remote.Cluster, error) { return remote.DescribeAddress(ctx, o.to, dialer, connectTimeout) }
+		if err := remote.CheckUnguarded(a.Context(ctx), contexts.Target{}, describe); err != nil {
+			return err
+		}
+	}
 	ctx, stop := a.Host.NotifyStop(ctx)
 	defer stop()
 	bar := a.NewProgress()

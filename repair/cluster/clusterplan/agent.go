@@ -221,7 +221,13 @@ func (a *Agent) status() *status {
 	}
 	s.Row = stats.NodeRow{
 		Node: cfg.NodeID(), State: s.State, Reason: s.Reason, Raft: unknown, WAL: unknown, Damage: unknown,
-		Process: a.token, Admin: describeAdminEndpoint(cfg, address),
+		Process: a.token, Admin: describeAdminEndpoint(cfg, address), ClusterID: s.ClusterID,
+	}
+	if s.ClusterID == "" {
+		// The broker is not open, and a read-only context must still recognize its cluster.
+		if info, err := datadir.Inspect(unlocked{a.dir.fs}, a.dir.path); err == nil && !info.Bootstrapping {
+			s.Row.ClusterID = info.Identity.ClusterID
+		}
 	}
 	for _, l := range cfg.Listeners() {
 		s.Row.Kafka = append(s.Row.Kafka, l.Address())

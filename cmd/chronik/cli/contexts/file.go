@@ -33,6 +33,8 @@ type Settings struct {
 	SchemaRegistry string `yaml:"schema-registry,omitempty" json:"schema_registry,omitempty"`
 	// ReadOnly is a setting of contexts alone, so no flag of another command overrides it.
 	ReadOnly bool `yaml:"read-only,omitempty" json:"read_only"`
+	// ClusterID is the ID that the cluster of a read-only context had when the context was set. It may be empty.
+	ClusterID string `yaml:"cluster-id,omitempty" json:"cluster_id,omitempty"`
 }
 
 // Paths returns the fields that name files.
@@ -91,7 +93,7 @@ func describeYAMLError(err error) string {
 	}
 	line := mismatch.Errors[0].Mark.Line
 	return fmt.Sprintf("line %d has an unknown or repeated key, or a value of the wrong type; a context has the keys "+
-		"bootstrap, command-config, admin, admin-ca, admin-token-file, schema-registry and read-only", line)
+		"bootstrap, command-config, admin, admin-ca, admin-token-file, schema-registry, read-only and cluster-id", line)
 }
 
 // Save replaces the file atomically. Only its owner can read it. A dry run writes nothing.

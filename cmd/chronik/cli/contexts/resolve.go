@@ -25,6 +25,8 @@ type Target struct {
 	// its default address.
 	Settings
 	Context string // the name of the context in use; empty if there is none
+	// IsRedirected means that a flag has replaced the addresses of the context.
+	IsRedirected bool
 	// Local is the node of this host, if its settings have supplied the admin endpoint. given is Settings without them.
 	Local *localnode.Node
 	given Settings
@@ -56,8 +58,8 @@ func AddFlag(cmd *cobra.Command, name *string) {
 //  3. The context or the address in the environment. Both together are an error.
 //  4. The current context of the contexts file.
 //
-// In cases 2 and 3, an address turns contexts off entirely, and the file is not read. A script that names its cluster
-// therefore behaves the same for every user, and the credentials of a context never go to another cluster by accident.
+// In cases 2 and 3, an address selects no context, so the credentials of a context never go to another cluster by
+// accident. A read-only context still guards its cluster; see remote.CheckUnguarded.
 func Resolve(name string, flags Settings) (Target, error) {
 	return resolve(name, flags, Settings{
 		Bootstrap: os.Getenv(usage.EnvBootstrap), CommandConfig: os.Getenv(usage.EnvCommandConfig),
@@ -105,7 +107,7 @@ func resolve(name string, flags, env Settings) (Target, error) {
 	}
 	// The address is fixed here, so that --command-config changes the credentials and not the cluster.
 	saved.Bootstrap = saved.BootstrapAddress()
-	target := Target{Settings: override(saved, given), Context: name}
+	target := Target{Settings: override(saved, given), Context: name, IsRedirected: given.Bootstrap+given.Admin != ""}
 	if target.Bootstrap == "" && target.Admin == "" {
 		return Target{}, missingAddress(name)
 	}

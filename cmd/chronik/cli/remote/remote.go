@@ -51,7 +51,8 @@ func (o *ClientOptions) Declare(a *output.App, cmd *cobra.Command, e usage.Effec
 	return usage.Declare(a, cmd, e)
 }
 
-// ExpectChange makes Connect fail in a read-only context. A command that does not end with Declare calls it itself.
+// ExpectChange makes Connect fail for the cluster of a read-only context. A command that does not end with Declare
+// calls it itself.
 func (o *ClientOptions) ExpectChange() { o.isChanging = true }
 
 // AddFlags adds --bootstrap, --command-config, --context and --timeout to cmd. A Timeout that is set is the default.
@@ -200,10 +201,19 @@ func (o *ClientOptions) Connect(ctx context.Context, opts ...kgo.Opt) (*session.
 	}
 	output.NameCluster(ctx, o.target.Label())
 	ctx = output.SetScope(ctx, o.Scope())
-	return session.Open(ctx, session.Config{
+	s, err := session.Open(ctx, session.Config{
 		Address: address, Dialer: o.dialer, Timeout: o.Timeout, ContextName: o.target.Context,
 		SoftwareVersion: SoftwareVersion(), StartAdvice: localnode.AdviseStart(output.HostOf(ctx), address),
 	}, opts...)
+	if err != nil || !o.isChanging {
+		return s, err
+	}
+	if err := CheckUnguarded(ctx, o.target, func() (Cluster, error) { return DescribeBrokers(s) }); err != nil {
+		s.Close()
+		return nil, err
+	}
+	s.RenewTimeout()
+	return s, nil
 }
 
 // WithSession returns a cobra RunE function that connects, calls do, and closes the session.
