@@ -113,7 +113,8 @@ func (c *Copy) compareWithCovered(keys *keyTable) error {
 			return err
 		}
 	}
-	effect, inOrder, apart := "their older records would follow", "copy them all to a new topic", "pass --keep-partitions"
+	effect, apart := "their older records would follow", "pass --keep-partitions"
+	inOrder := "copy them all to a new topic"
 	if c.limits.mayCompact {
 		effect, apart = "their older values would replace those", "leave those keys out with a filter"
 		inOrder = "a run with a new --name and without a range or filters copies all records again, in order"

@@ -138,7 +138,8 @@ func (r *mergingReader) fill(c *cursor) error {
 	return nil
 }
 
-// skipDeleted continues at the log start if retention has passed a cursor, and otherwise returns the error of the fetch.
+// skipDeleted continues at the log start if retention has passed a cursor, and otherwise returns the error of the
+// fetch.
 func (r *mergingReader) skipDeleted(c *cursor, failure error) error {
 	logs, err := r.Source.listLogs(false, c.partition)
 	deleted := c.unread.within(span{0, logs[c.partition].First})
