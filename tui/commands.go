@@ -98,9 +98,6 @@ func (m *Model) equivalentCommand() string {
 
 func (m *Model) equivalentStep() advice.Step {
 	at := strings.TrimPrefix(m.address, "https://")
-	curl := func(path string) advice.Step { return advice.Program("curl").Switch("-s").Arg("http://" + at + path) }
-	// curl would need the CA and the token.
-	isOpen := !m.secure && m.selection.Flags.AdminTokenFile == "" && !m.isProtocolOnly()
 	switch {
 	case m.browser != nil && m.browser.hasSchemas && m.options.AddSchemaFlags != nil:
 		return m.options.AddSchemaFlags(m.browser.equivalentStep().Switch("--decode"))
@@ -116,10 +113,6 @@ func (m *Model) equivalentStep() advice.Step {
 		return advice.Command("config describe", "topic", m.topic)
 	case m.screen == nodeID && (m.isProtocolOnly() || m.inspectedNode != nil):
 		return advice.Command("cluster status")
-	case m.screen == nodeID && isOpen:
-		return curl("/metrics")
-	case m.screen == eventsID && isOpen:
-		return curl("/admin/v1/events")
 	case m.screen == topicsID && m.topic != "":
 		return advice.Command("topic describe", m.topic)
 	case m.screen == topicsID:
