@@ -89,6 +89,9 @@ func (h *history) listSelected(run copyRun) (selected []*record) {
 	isOwed := h.copies.owed[run.tag]
 	for _, r := range h.source.listCommitted() {
 		cause := h.source.removed[r.serial]
+		if h.isSourceCompacted && h.wasRemoved[r.serial] {
+			cause = "compacted" // a restore may bring it back, at an offset that a run has covered
+		}
 		switch {
 		case (run.tag != "" && r.tag != run.tag) || (run.partition != nil && r.partition != *run.partition):
 		case cause == "compacted" || (cause != "" && (isOwed == nil || !isOwed(r.serial) || !run.isWhole())):
