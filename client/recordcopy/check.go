@@ -20,6 +20,9 @@ type checkedPass struct {
 
 // check completes the plan. It fails if the run would cause a shortfall that the user has not accepted.
 func (c *Copy) check() (*Summary, error) {
+	if err := c.checkDoubts(); err != nil {
+		return nil, err
+	}
 	p, err := c.passUntilDecided()
 	if err != nil {
 		return nil, err
@@ -59,15 +62,6 @@ func (c *Copy) check() (*Summary, error) {
 // passUntilDecided passes over the records. It needs a second pass only if the first one raises a question.
 func (c *Copy) passUntilDecided() (*checkedPass, error) {
 	p, err := c.passOnce(nil)
-	if err != nil {
-		return nil, err
-	}
-	isObsolete, err := c.checkDoubts(p.reader.doubts)
-	if isObsolete {
-		if p, err = c.passOnce(nil); err == nil {
-			_, err = c.checkDoubts(p.reader.doubts)
-		}
-	}
 	if err != nil || !p.keys.isPartial {
 		return p, err
 	}
@@ -82,6 +76,9 @@ func (c *Copy) passUntilDecided() (*checkedPass, error) {
 func (c *Copy) passOnce(only map[uint64]bool) (*checkedPass, error) {
 	p := &checkedPass{pass: c.newPass("checked"), keys: newKeyTable(only, c.mergesPartitions())}
 	placements := c.plan.listPlacements()
+	// Only all keys together show whether one goes to two partitions.
+	maySpread := (c.KeepsPartitions && len(c.Source.detail.Partitions) > 1) || c.Partitioner == "random"
+	p.keys.suspectsAll = maySpread && c.limits.mayCompact && !c.accepts(Split)
 	for {
 		r, err := p.next()
 		if r.Record == nil {
@@ -92,6 +89,9 @@ func (c *Copy) passOnce(only map[uint64]bool) (*checkedPass, error) {
 		}
 		if err := p.keys.add(r); err != nil {
 			return nil, err
+		}
+		if len(p.keys.suspects) == recentKeys {
+			c.ExpectManyKeys()
 		}
 		if slices.ContainsFunc(placements, func(k keyPlacement) bool { return p.isMoved(r, k) }) {
 			p.moved++
@@ -143,7 +143,7 @@ func (p *pass) isMoved(r outgoing, earlier keyPlacement) bool {
 
 // checkTotals returns an error if the target would not keep the records of a finished pass together.
 func (c *Copy) checkTotals(p *pass) error {
-	if c.AcceptsDeletion || c.inheritsRetention || p.summary.Records == 0 {
+	if c.AcceptsDeletion || c.inheritsRetention() || p.summary.Records == 0 {
 		return nil
 	}
 	why := c.limits.retention.CheckSize(slices.Max(slices.Collect(maps.Values(p.bytes))))

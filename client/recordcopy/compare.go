@@ -18,9 +18,12 @@ import (
 // records that are covered, and those of other producers in a compacted target.
 func (c *Copy) findSuspects(keys *keyTable) (map[uint64]bool, error) {
 	suspects := keys.suspects
-	if c.accepts(c.kindOfReordering()) {
+	if c.accepts(c.kindOfReordering()) && !keys.suspectsAll {
 		clear(suspects)
 	}
+	// The second table replaces the first one, so it must find these again.
+	maps.Copy(suspects, keys.reordered.hashes)
+	maps.Copy(suspects, keys.spread.hashes)
 	add := func(r *logread.Record) error {
 		suspects[hashKey(r.Key)] = true
 		if len(suspects) == recentKeys {
@@ -55,9 +58,12 @@ func (c *Copy) kindOfReordering() Kind {
 
 // findLaterCovered returns the covered offsets that may have a newer record of one of the keys.
 func (c *Copy) findLaterCovered(keys *keyTable) (later []map[int32]span, err error) {
-	covered := map[int32]spans{}
+	covered, omittedEnds := map[int32]spans{}, map[int32]int64{}
+	for at := range c.plan.omitted {
+		omittedEnds[at.partition] = max(omittedEnds[at.partition], at.offset+1)
+	}
 	for number := range c.Source.detail.Partitions {
-		all := c.plan.earlier.Partitions[number].Covered
+		all := c.plan.earlier.Partitions[number].Covered.plus(span{0, omittedEnds[number]})
 		for _, r := range c.plan.relatives {
 			all = all.union(r.sure[number])
 		}
@@ -124,7 +130,7 @@ func (c *Copy) compareWithCovered(keys *keyTable) error {
 	}
 	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have copied newer records of %s, and %s; %s",
 		late.describe(c.Source.Topic), effect, inOrder)
-	c.noteShortfall(c.kindOfReordering(), keys.reordered.count(), "%s are in several partitions of the source, whose "+
+	c.noteShortfall(c.kindOfReordering(), keys.reordered.count(), "the source has %s in several partitions, whose "+
 		"timestamps do not rise; the newer records would come first, and %s; %s",
 		keys.reordered.describe(c.Source.Topic), effect, apart)
 	return nil
@@ -140,8 +146,8 @@ func (c *Copy) wasCopied(r *logread.Record) (bool, error) {
 	if isSelected && c.plan.earlier.Partitions[r.Partition].Covered.contains(r.Offset) {
 		return true, nil
 	}
-	copier, isCopied := c.plan.findCopier(r, &decoded)
-	return isCopied || (copier != nil && c.omits(r)), err
+	_, isCopied := c.plan.findCopier(r, &decoded)
+	return isCopied || c.plan.omitted[place{r.Partition, r.Offset}], err
 }
 
 // hasValuesToKeep reports whether the target may be compacted, and has records.
@@ -168,10 +174,6 @@ func (c *Copy) compareWithTarget(keys *keyTable) error {
 		c.noteShortfall(Reverted, n, "topic %s may be compacted, and may have newer values of %s: %v", c.Target.Topic,
 			humanize.Count(n, "key"), c.adviseReading())
 		return nil
-	}
-	type place struct {
-		partition int32
-		offset    int64
 	}
 	newer, elsewhere, isInPlace := map[uint64]place{}, map[uint64]place{}, map[uint64]bool{}
 	err := c.Target.scanCommitted(c.plan.targetLogs, func(r *logread.Record) error {
@@ -215,13 +217,26 @@ func (c *Copy) compareWithTarget(keys *keyTable) error {
 	return err
 }
 
+// mayLoseTombstones reports whether a key that only the target has would show an expired tombstone. It does not once
+// retention has removed keys from the source.
+func (c *Copy) mayLoseTombstones() (bool, error) {
+	effective := readSettings(&c.Source, c.Source.Topic)
+	if !c.limits.mayCompact || (len(effective) > 0 && !isCompacted(effective)) {
+		return false, nil
+	}
+	if !strings.Contains(effective["cleanup.policy"], "delete") {
+		return true, nil
+	}
+	logs, err := c.Source.listLogs(false)
+	hasDeleted := slices.ContainsFunc(slices.Collect(maps.Values(logs)), func(s span) bool { return s.First > 0 })
+	return err == nil && !hasDeleted, err
+}
+
 // findStaleKeys notes the keys to which the given producers have given their present value in the target, and which the
 // source no longer has. Compaction has then removed their tombstones before a run could copy them.
 func (c *Copy) findStaleKeys(producers []int64) error {
-	// Retention removes keys without a tombstone.
-	policy := readSettings(&c.Source, c.Source.Topic)["cleanup.policy"]
-	if !c.limits.mayCompact || strings.Contains(policy, "delete") {
-		return nil
+	if mayExpire, err := c.mayLoseTombstones(); !mayExpire {
+		return err
 	}
 	c.dropShortfalls(Stale)
 	c.ExpectManyKeys()

@@ -53,6 +53,7 @@ type keyUse struct {
 type keyTable struct {
 	only        map[uint64]bool // the keys to keep; nil for the recent ones
 	merges      bool
+	suspectsAll bool
 	uses, older map[uint64][]keyUse // by the hash of the key; the use of its last record is last
 	// These are the newest timestamps in uses and older, and of the keys that have been forgotten.
 	usesMs, olderMs, forgottenMs int64
@@ -79,6 +80,9 @@ func (t *keyTable) add(r outgoing) error {
 	switch {
 	case t.only != nil && !t.only[hash]:
 		return nil
+	case t.suspectsAll && len(t.suspects) == maxKeys:
+		return exit.Refusedf("the run has more than %s keys, so it cannot check that each goes to only one partition "+
+			"of the compacted target; let a partitioner place them, or pass --accept split", humanize.Thousands(maxKeys))
 	case len(t.uses) == maxKeys || len(t.suspects) == maxKeys:
 		return exit.Refusedf("the run would have to compare more than %s keys in order to check their order; copy "+
 			"the records in several runs with --count %d", humanize.Thousands(maxKeys), maxKeys-1)
@@ -91,7 +95,7 @@ func (t *keyTable) add(r outgoing) error {
 	if t.merges && (slices.ContainsFunc(uses, isNewer) || slices.ContainsFunc(t.older[hash], isNewer)) {
 		t.reordered.add(hash, from.partition, from.offset)
 	}
-	if t.merges && from.timeMs < t.forgottenMs {
+	if t.suspectsAll || (t.merges && from.timeMs < t.forgottenMs) {
 		t.suspects[hash] = true
 	}
 	isElsewhere := func(u keyUse) bool { return u.target != r.Partition }

@@ -16,9 +16,8 @@ type lineage struct {
 	stored    []byte    // the committed progress of this copy
 	earlier   *progress // that progress, and what relatives with the same filters have provably copied
 	relatives []*relative
-	dismissed []string // the keys of the relatives about which this run ends the doubt
-	// present has the digests of the doubted records that the target has. It is nil until the target has been read.
-	present map[uint64]bool
+	dismissed []string       // the keys of the relatives about which this run ends the doubt
+	omitted   map[place]bool // the doubted records that count as copied
 }
 
 // relative is a copy with another key. It has other filters, or one of its topics has another ID, as after a restore.

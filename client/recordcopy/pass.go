@@ -186,7 +186,7 @@ func (p *pass) checkTimestamp(r *kgo.Record) error {
 			"--new-timestamps, or run %s", r.Topic, r.Timestamp.UTC().Format(time.RFC3339), key,
 			p.adviseSetting(key, int64(math.MaxInt64)))
 	}
-	if why := p.limits.retention.CheckAge(r.Timestamp, now); why != "" && !p.AcceptsDeletion && !p.inheritsRetention {
+	if why := p.limits.retention.CheckAge(r.Timestamp, now); why != "" && !p.AcceptsDeletion && !p.inheritsRetention() {
 		return exit.Refusedf("topic %s %s; pass --new-timestamps or a later --from, or accept that with --yes", r.Topic,
 			why)
 	}

@@ -62,13 +62,12 @@ type mergingReader struct {
 	skipped     int64
 	undecided   logread.Undecided
 	copied      map[*relative]int64 // the selected records that a relative has copied
-	doubts      doubts
+	doubts      *doubts             // collects them, unless it is nil
 }
 
 func (c *Copy) newReader() *mergingReader {
 	r := &mergingReader{
 		Copy: c, scanner: logread.NewScanner(c.Source.Session, c.Source.detail), copied: map[*relative]int64{},
-		doubts: newDoubts(),
 	}
 	for _, number := range slices.Sorted(maps.Keys(c.plan.wanted)) {
 		done := c.plan.earlier.Partitions[number].Covered.union(c.plan.missing[number])
@@ -174,12 +173,10 @@ func (r *mergingReader) selects(record *logread.Record) (bool, error) {
 	switch {
 	case isSure:
 		r.copied[copier]++
-	case copier != nil && r.omits(record):
-		r.doubts.omitted++
+	case r.plan.omitted[place{record.Partition, record.Offset}]:
 		return false, nil
-	case copier != nil:
-		r.doubts.byRelative[copier] = true
-		r.doubts.byDigest[computeDigest(&record.Record)]++
+	case copier != nil && r.doubts != nil:
+		r.doubts.add(record, copier)
 	}
 	return !isSure, nil
 }

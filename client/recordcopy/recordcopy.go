@@ -59,10 +59,10 @@ type Copy struct {
 	limits    targetLimits
 	creation  *NewTopic // nil unless this run creates the target
 	hasTarget bool
-	// inheritsRetention means that the target is like the source, and deletes only what the source is about to delete.
-	inheritsRetention bool
-	identity          identity
-	plan              *plan
+	// isLikeSource means that --create is set, and that the target has the partitions and the retention of the source.
+	isLikeSource bool
+	identity     identity
+	plan         *plan
 }
 
 // plan is what a run has found out before it writes.
@@ -152,8 +152,8 @@ func (c *Copy) lookUpTarget() error {
 	c.hasTarget = true
 	effective := readSettings(&c.Target, c.Target.Topic)
 	c.limits = newLimits(effective, c.AcceptsDeletion)
-	if c.Creates && len(effective) > 0 {
-		c.inheritsRetention = dataloss.NewTarget(readSettings(&c.Source, c.Source.Topic)) == c.limits.retention
+	if c.Creates && len(effective) > 0 && len(c.Target.detail.Partitions) == len(c.Source.detail.Partitions) {
+		c.isLikeSource = dataloss.NewTarget(readSettings(&c.Source, c.Source.Topic)) == c.limits.retention
 	}
 	return nil
 }

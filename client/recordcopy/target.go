@@ -129,9 +129,15 @@ func (c *Copy) planCreation() error {
 		}
 	}
 	maps.Copy(effective, t.Settings)
-	c.creation, c.limits, c.inheritsRetention = t, newLimits(effective, c.AcceptsDeletion), true
+	c.creation, c.limits, c.isLikeSource = t, newLimits(effective, c.AcceptsDeletion), true
 	c.Target.detail = kadm.TopicDetail{Topic: c.Target.Topic, Partitions: c.Source.detail.Partitions}
 	return nil
+}
+
+// inheritsRetention reports whether the target deletes only what the source is about to delete. Retention keeps an old
+// record for the sake of newer ones in its segment, so the copy must have those too.
+func (c *Copy) inheritsRetention() bool {
+	return c.isLikeSource && len(c.filter) == 0 && c.Count == 0 && c.Until == session.EndPosition()
 }
 
 // checkReaders notes who could read a new target in the source's cluster, but not the source.

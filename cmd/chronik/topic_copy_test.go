@@ -250,3 +250,39 @@ func TestCopyGoesOnAfterDeletion(t *testing.T) {
 		}
 	})
 }
+
+// The check keeps only recent keys, and passes over the records again for those of another producer.
+func TestCopyOfManyKeysFindsEachShortfall(t *testing.T) {
+	skipLongTest(t)
+	t.Parallel()
+	clitest.Run(t, 1, func(w *world.World) {
+		c := w.NewCluster(1, clitest.Settings...)
+		c.Start()
+		c.AwaitHealthy()
+		c.MustRun("topic create source target --partitions 2 --set cleanup.policy=compact")
+		c.MustRun("produce target -K : unrelated:value")
+		var input strings.Builder
+		add := func(key string, partition, timestamp int) {
+			fmt.Fprintf(&input, `{"key":%q,"value":"v","partition":%d,"timestamp":%d}`+"\n", key, partition, timestamp)
+		}
+		add("k", 0, 20)
+		add("first", 1, 30)
+		add("k", 1, 10)
+		add("far", 1, 40)
+		for i := range 110_000 {
+			add(fmt.Sprint(i), 0, 100+i)
+		}
+		add("far", 0, 200_000)
+		line := "produce source --format json -b " + c.Bootstrap()
+		w.Must(w.Exec(world.Command{Line: line, Stdin: input.String()}).Err())
+		for flags, want := range map[string]string{
+			"--partitioner java": "1 key (such as that of offset 1 of source-1)",
+			"--keep-partitions":  "2 keys (such as that of offset 1 of source-1) would go to several partitions",
+		} {
+			r := c.Run("topic copy source target " + flags)
+			if r.Code != exit.Refused || !strings.Contains(r.Stderr, want) {
+				w.T.Errorf("%s has ended with %d, want a refusal with %q: %s", flags, r.Code, want, r.Output())
+			}
+		}
+	})
+}

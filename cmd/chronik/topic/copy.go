@@ -117,9 +117,6 @@ func (o *copyOptions) validate(a *output.App, cmd *cobra.Command) (err error) {
 		}
 		o.Accepted = append(o.Accepted, recordcopy.Kind(kind))
 	}
-	if slices.Contains(o.Accepted, recordcopy.Omitted) && slices.Contains(o.Accepted, recordcopy.Repeated) {
-		return usage.Errorf("--accept omitted leaves out the records that repeated copies again; choose one of them")
-	}
 	now := time.Now()
 	if o.From, err = remote.ParsePosition("--from", o.FromText, now); err != nil {
 		return err
