@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -159,4 +160,8 @@ func countAndList(names []string, noun string) string {
 		return "no " + noun
 	}
 	return fmt.Sprintf("%s (%s)", humanize.Count(len(names), noun), humanize.FirstFew(names, maxListed))
+}
+
+func describeSource(link operation.MirrorSettings) remote.Cluster {
+	return remote.Cluster{ID: link.SourceClusterID, Addresses: strings.Split(link.From, ",")}
 }

@@ -11,6 +11,7 @@ import (
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/cli/exitcode"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
+	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
@@ -75,6 +76,16 @@ func (o *promoteOptions) request(s *session.Session, apply bool) (operation.Prom
 }
 
 func (o *promoteOptions) run(a *output.App, s *session.Session) error {
+	if o.writeBack > 0 && !o.dryRun {
+		err := remote.CheckSourceUnguarded(s.Ctx, func() (remote.Cluster, error) {
+			link, err := operate[operation.Mirror](s, "read the link", operation.MirrorStatus, false,
+				operation.MirrorQuery{Brief: true})
+			return describeSource(link.MirrorSettings), err
+		})
+		if err != nil {
+			return err
+		}
+	}
 	if o.force && !o.dryRun && !o.yes {
 		if err := o.confirmForce(a, s); err != nil {
 			return err

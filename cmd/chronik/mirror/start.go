@@ -13,6 +13,7 @@ import (
 	"chronik.dev/chronik/client/kafkatext"
 	"chronik.dev/chronik/client/session"
 	"chronik.dev/chronik/cmd/chronik/cli/output"
+	"chronik.dev/chronik/cmd/chronik/cli/remote"
 	"chronik.dev/chronik/cmd/chronik/cli/usage"
 	"chronik.dev/chronik/internal/advice"
 	"chronik.dev/chronik/internal/exit"
@@ -126,6 +127,12 @@ func (o *startOptions) run(a *output.App, s *session.Session, change operation.M
 		return err
 	}
 	if !o.dryRun {
+		if o.forward {
+			source := func() (remote.Cluster, error) { return describeSource(plan.MirrorSettings), nil }
+			if err := remote.CheckSourceUnguarded(s.Ctx, source); err != nil {
+				return err
+			}
+		}
 		if len(plan.Adopted) > 0 {
 			consequence := fmt.Sprintf("%s will become read-only and follow %s", countAndList(plan.Adopted, "topic"),
 				plan.From)

@@ -100,20 +100,47 @@ func CheckUnguarded(ctx context.Context, target contexts.Target, describe func()
 	if err := target.CheckWritable(); err != nil || (target.Context != "" && !target.IsRedirected) {
 		return err
 	}
+	reason, name, err := findGuard(ctx, target.Context, describe)
+	if name == "" {
+		return err
+	}
+	return exit.Refusedf("refused: this %s; nothing was changed. Pass --context with another context for this "+
+		"cluster, or allow changes with %s", reason, adviseReadWrite(name))
+}
+
+// CheckSourceUnguarded is CheckUnguarded for the source of a mirror that is about to write to it.
+func CheckSourceUnguarded(ctx context.Context, describe func() (Cluster, error)) error {
+	reason, name, err := findGuard(ctx, "", describe)
+	if name == "" {
+		return err
+	}
+	return exit.Refusedf("refused: the mirror would write to its source, and that %s; nothing was changed. Allow "+
+		"changes with %s", reason, adviseReadWrite(name))
+}
+
+func adviseReadWrite(name string) string {
+	return advice.Command("context set", name).Switch("--read-write").Quoted()
+}
+
+// findGuard returns the read-only context of a cluster, and a predicate that says so. It returns no name if the cluster
+// is that of the writable context with the name exempt.
+func findGuard(
+	ctx context.Context, exempt string, describe func() (Cluster, error),
+) (reason, name string, err error) {
 	f, err := contexts.LoadFile()
 	if err != nil {
-		return err
+		return "", "", err
 	}
 	guards := slices.DeleteFunc(f.Names(), func(name string) bool { return !f.Contexts[name].ReadOnly })
 	if len(guards) == 0 {
-		return nil
+		return "", "", nil
 	}
 	cluster, err := describe()
 	if err != nil {
-		return err
+		return "", "", err
 	}
-	if target.Context != "" && cluster.compare(ctx, f, target.Context) == sameCluster {
-		return nil
+	if exempt != "" && slices.Contains([]comparison{sameCluster, sameAddress}, cluster.compare(ctx, f, exempt)) {
+		return "", "", nil
 	}
 	results := make([]comparison, len(guards))
 	var requests sync.WaitGroup
@@ -122,9 +149,11 @@ func CheckUnguarded(ctx context.Context, target contexts.Target, describe func()
 	}
 	requests.Wait()
 	if i := slices.Index(results, sameCluster); i >= 0 {
-		return exit.Refusedf("refused: this is the cluster of context %s, which is read-only; nothing was changed. "+
-			"Pass --context with another context for this cluster, or allow changes with %s", guards[i],
-			advice.Command("context set", guards[i]).Switch("--read-write").Quoted())
+		return "is the cluster of context " + guards[i] + ", which is read-only", guards[i], nil
+	}
+	if i := slices.Index(results, sameAddress); i >= 0 {
+		return "has another cluster ID than the read-only context " + guards[i] + ", but its address, as after a " +
+			"restore", guards[i], nil
 	}
 	for i, name := range guards {
 		if results[i] == unknownCluster {
@@ -133,7 +162,7 @@ func CheckUnguarded(ctx context.Context, target contexts.Target, describe func()
 				advice.Command("context set", name).Switch("--read-only").Quoted())})
 		}
 	}
-	return nil
+	return "", "", nil
 }
 
 // comparison is the result of comparing a cluster with that of a context.
@@ -142,6 +171,7 @@ type comparison int
 const (
 	otherCluster comparison = iota
 	sameCluster
+	sameAddress    // the IDs differ
 	unknownCluster // the addresses differ, and one of the IDs is unknown
 )
 
@@ -155,6 +185,9 @@ func (c Cluster) compare(ctx context.Context, f *contexts.File, name string) com
 	own := expandAddresses(ctx, c.Addresses)
 	named := expandAddresses(ctx, strings.Split(settings.BootstrapAddress()+","+settings.Admin, ","))
 	if slices.ContainsFunc(named, func(address string) bool { return slices.Contains(own, address) }) {
+		if c.ID != "" && settings.ClusterID != "" {
+			return sameAddress
+		}
 		return sameCluster
 	}
 	if c.ID == "" {
