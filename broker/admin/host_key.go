@@ -14,8 +14,8 @@ import (
 	"chronik.dev/chronik/internal/waitlock"
 )
 
-// HostKey admits root and the node's user on the node's host, who alone can read its file. adminv1.KeyProofHeader
-// describes the exchange. Each server has a new key, so a proof is of no use after its endpoint has closed.
+// HostKey admits those on the node's host who can read its data directory. adminv1.KeyProofHeader describes the
+// exchange. Each server has a new key, so a proof is of no use after its endpoint has closed.
 type HostKey struct {
 	fs   vfs.FS
 	path string
@@ -37,7 +37,8 @@ func (k *HostKey) store() error {
 	if k.isDiscarded || k.isStoredLocked() {
 		return nil
 	}
-	return writeKey(k.fs, k.path, k.key)
+	// A backup agent in the node's group must be able to read the whole directory.
+	return writeKey(k.fs, k.path, k.key, 0)
 }
 
 func (k *HostKey) isStoredLocked() bool {

@@ -43,18 +43,18 @@ func (k *RecoveryKey) issue() adminv1.Challenge {
 		return adminv1.Challenge{KeyFile: k.path}
 	}
 	key := []byte(rand.Text())
-	if err := writeKey(k.fs, k.path, key); err != nil {
+	if err := writeKey(k.fs, k.path, key, vfs.Private); err != nil {
 		return adminv1.Challenge{KeyFile: k.path, Error: err.Error(), IsDiskFull: errors.Is(err, syscall.ENOSPC)}
 	}
 	k.key, k.expiry = key, time.AfterFunc(keyLifetime, k.Discard)
 	return adminv1.Challenge{KeyFile: k.path}
 }
 
-// writeKey writes a file that only the node's user can read.
-func writeKey(fsys vfs.FS, path string, key []byte) error {
+// writeKey writes a file that other users cannot read. With the flag vfs.Private, the node's group cannot either.
+func writeKey(fsys vfs.FS, path string, key []byte, flags int) error {
 	// The file is always a new one, because one that exists may be readable by others.
 	_ = fsys.Remove(path)
-	f, err := fsys.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY|vfs.Private)
+	f, err := fsys.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY|flags)
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ func TestHostKey(t *testing.T) {
 		if err := read(address, vfs.OS); err != nil {
 			t.Fatalf("a command that can read the key got %v, want the overview", err)
 		}
-		if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o077 != 0 {
+		if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o037 != 0 {
 			t.Fatalf("the key's file is %v (%v), want one that only its owner can read", info, err)
 		}
 		if err := os.WriteFile(path, []byte("outdated"), 0o600); err != nil {
