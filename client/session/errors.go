@@ -35,7 +35,7 @@ func (s *Session) explainConnectError(parent context.Context, err error) error {
 	}
 	var opErr *net.OpError
 	if parent.Err() != nil {
-		return errInterrupted
+		return ErrInterrupted
 	}
 	if waiting := s.explainWaitingNode(parent, err); waiting != nil {
 		return waiting
@@ -93,8 +93,8 @@ func (s *Session) explainWaitingNode(ctx context.Context, err error) error {
 		"elected an active controller; %s", s.Address, condition.RestoreQuorumStep(nil).In(s.Advice))
 }
 
-// errInterrupted is the error of a command that was interrupted by a signal.
-var errInterrupted = &exit.Error{Code: exit.Failed, Err: errors.New("interrupted")}
+// ErrInterrupted is the error of a command that was interrupted by a signal.
+var ErrInterrupted = &exit.Error{Code: exit.Failed, Err: errors.New("interrupted")}
 
 // RequestError returns the error for a failed request: "cannot ACTION", the cause, and the next step. needs lists the
 // permissions that the request requires; if it was denied, the next step is the command that grants them.

@@ -62,6 +62,8 @@ The exit code is 0 if every disk is known to last for a week, and 1 otherwise.`,
 			if !isWatching && cmd.Flags().Changed("for") {
 				fmt.Fprintln(a.Err, "note: --for was not needed, because the nodes have measured their rates")
 			}
+			s.RenewTimeout()
+			remote.WarnAboutUnlistedTopics(a, s)
 			return printDisks(a, s, all)
 		}),
 	}
