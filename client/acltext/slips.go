@@ -13,7 +13,7 @@ import (
 var (
 	// plainList matches ordinary names with separators. A distinguished name has "=", so it is none. A space alone
 	// separates nothing, because a person's name or a client ID may have one.
-	plainList = regexp.MustCompile(`^[\[{]?[\pL\pN_.@:/*"' -]*([,;\n\r\t][\pL\pN_.@:/*"' -]*)+[\]}]?$`)
+	plainList = regexp.MustCompile(`^[\[{]?[\pL\pN_.@:/*" -]*([,;\n\r\t][\pL\pN_.@:/*" -]*)+[\]}]?$|^\['.*'\]$`)
 	// secondItem matches the beginning of another principal, resource or entity.
 	secondItem = regexp.MustCompile(
 		`(?i)[,;\s](user|topic|group|txn|transactional-id|client|client-id|address|ip):\S`)

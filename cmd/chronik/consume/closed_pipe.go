@@ -26,7 +26,8 @@ func (c *consumer) runUntilPipeCloses(
 	}
 	return output.DeferClosedPipe(func() error {
 		err := c.run(ctx, address, opts, position)
-		isCanceled := c.reason == "interrupt" || errors.Is(err, context.Canceled) || errors.Is(err, session.ErrInterrupted)
+		isCanceled := c.reason == "interrupt" || errors.Is(err, context.Canceled) ||
+			errors.Is(err, session.ErrInterrupted)
 		if isCanceled && errors.Is(context.Cause(ctx), output.ErrClosedPipe) {
 			return output.ErrClosedPipe
 		}
