@@ -48,7 +48,8 @@ func (c *Copy) check() (*Summary, error) {
 		return nil, err
 	}
 	c.plan.holes, c.plan.largest = p.reader.holes, p.largest
-	if earlier := c.plan.earlier; earlier.MayLackTombstones || (p.reader.holes > 0 && len(earlier.Producers) > 0) {
+	earlier := c.plan.earlier
+	if earlier.MayLackTombstones || (p.reader.holes > 0 && len(earlier.Producers)+len(c.plan.listWriters()) > 0) {
 		if err := c.findStaleKeys(earlier.Producers); err != nil {
 			return nil, err
 		}
@@ -115,10 +116,8 @@ func (l *lineage) listPlacements() (all []keyPlacement) {
 		}
 	}
 	add(l.earlier)
-	for _, r := range l.relatives {
-		if len(r.sure) > 0 || (r.isDoubted && !slices.Contains(l.dismissed, r.key)) {
-			add(r.progress)
-		}
+	for _, r := range l.listWriters() {
+		add(r.progress)
 	}
 	return all
 }

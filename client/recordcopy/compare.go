@@ -232,8 +232,8 @@ func (c *Copy) mayLoseTombstones() (bool, error) {
 	return err == nil && !hasDeleted, err
 }
 
-// findStaleKeys notes the keys to which the given producers have given their present value in the target, and which the
-// source no longer has. Compaction has then removed their tombstones before a run could copy them.
+// findStaleKeys notes the keys to which the given producers or a relative have given their present value in the target,
+// and which the source no longer has. Compaction has then removed their tombstones before a run could copy them.
 func (c *Copy) findStaleKeys(producers []int64) error {
 	if mayExpire, err := c.mayLoseTombstones(); !mayExpire {
 		return err
@@ -251,12 +251,19 @@ func (c *Copy) findStaleKeys(producers []int64) error {
 			c.adviseReading())
 		return nil
 	}
+	// A restore renames the producers, so any transaction may then be that of a relative.
+	areRenamed := false
+	for _, r := range c.plan.listWriters() {
+		producers = addDistinct(producers, r.Producers...)
+		areRenamed = areRenamed || (len(r.sure) == 0 && r.TargetHash != c.Target.hash())
+	}
 	live := map[uint64]origin{}
 	logs, err := c.Target.listLogs(false)
 	if err == nil {
 		err = c.Target.scanCommitted(logs, func(r *logread.Record) error {
 			hash := hashKey(r.Key)
-			if r.Key != nil && r.Value != nil && slices.Contains(producers, r.ProducerID) {
+			isCopy := slices.Contains(producers, r.ProducerID) || (areRenamed && r.Outcome != "")
+			if r.Key != nil && r.Value != nil && isCopy {
 				live[hash] = origin{partition: r.Partition, offset: r.Offset}
 			} else if r.Outcome == "" || r.Outcome == logread.Committed {
 				delete(live, hash)

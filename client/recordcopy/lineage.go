@@ -137,6 +137,13 @@ func (c *Copy) findSureOffsets(r *relative) (map[int32]partitionProgress, error)
 	return sure, nil
 }
 
+// listWriters returns the relatives whose records may be in the target.
+func (l *lineage) listWriters() []*relative {
+	return slices.DeleteFunc(slices.Clone(l.relatives), func(r *relative) bool {
+		return len(r.sure) == 0 && (!r.isDoubted || slices.Contains(l.dismissed, r.key))
+	})
+}
+
 // findCopier returns a relative that has copied a record of the source, or else one that may have, or nil.
 func (l *lineage) findCopier(record *logread.Record, decoded *schemas.Record) (copier *relative, isSure bool) {
 	for _, r := range l.relatives {
