@@ -119,6 +119,9 @@ func (h *history) runCopy(run copyRun) {
 	if hasKilled {
 		time.Sleep(time.Second)
 	}
+	if result.Code == 0 && h.copies.isInterrupted {
+		h.awaitStableTarget()
+	}
 	h.updateTarget()
 	h.checkTarget()
 	if !run.isWhole() || run.tag != "" {
@@ -128,7 +131,7 @@ func (h *history) runCopy(run copyRun) {
 	switch {
 	case result.Code == 0:
 		h.checkCopy(run, selected, before)
-	case hasKilled:
+	case hasKilled || (h.copies.isInterrupted && strings.Contains(result.Stderr, "with other filters is copying")):
 		h.copies.isInterrupted = true
 		h.hazards["partial run"] = true
 	case result.Code == exit.Refused || result.Code == exit.Incomplete:
@@ -160,7 +163,15 @@ func (h *history) checkTarget() {
 		if r.isAborted || r.isOpen {
 			h.Fatalf("the target has %v, which is not committed", r)
 		}
-		if other, isSeen := seen[serial]; isSeen {
+		other, isSeen := seen[serial]
+		// A restore of the source can bring back a tombstone that has expired in both topics.
+		mayReturn := r.isTombstone && h.isTargetCompacted && h.wasRemoved[serial] && h.hazards["restore"]
+		if isSeen && mayReturn {
+			if other.offset > at.offset {
+				at, other = other, at
+			}
+			delete(h.target, other)
+		} else if isSeen {
 			h.Fatalf("the target has %v twice, at %v and %v", r, other, at)
 		}
 		seen[serial] = at

@@ -67,7 +67,11 @@ func (h *history) poll(g *group, limit int) {
 	var serials []int
 	// A share group assigns a new partition only with its next heartbeat.
 	for patience := 12 * time.Second; len(serials) < limit; patience = 2 * time.Second {
-		records := client.PollRecords(world.Within(patience), limit-len(serials)).Records()
+		most := limit - len(serials)
+		if g.kind == "share" {
+			most = 0 // no limit, because the group would discard a record that its members keep returning
+		}
+		records := client.PollRecords(world.Within(patience), most).Records()
 		if len(records) == 0 {
 			break
 		}

@@ -28,7 +28,7 @@ var settings = append([]string{
 	"auto.create.topics.enable=false", "chronik.archive.url=file://" + world.ArchiveDir,
 	"log.retention.check.interval.ms=1000", "log.cleaner.backoff.ms=1000", "log.roll.ms=1000",
 	"log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.min.compaction.lag.ms=86400000",
-	"log.cleaner.delete.retention.ms=1000", "group.initial.rebalance.delay.ms=0",
+	"log.cleaner.delete.retention.ms=1000", "group.initial.rebalance.delay.ms=0", "group.share.delivery.count.limit=10",
 }, clitest.Settings...)
 
 // history is one run of the test.
@@ -309,6 +309,7 @@ func (h *history) interfere(line string, meanwhile ...func()) (result world.Resu
 	time.Sleep(time.Duration(h.Rand.IntN(200_000)) * time.Microsecond)
 	if hasKilled = len(meanwhile) == 0 && h.open == nil && h.oneIn(15); hasKilled {
 		h.NoteStep("kill a node")
+		h.hazards["node failure"] = true
 		h.Kill(draw(h, h.cluster.Machines...))
 		h.cluster.Start()
 		h.cluster.AwaitHealthy()

@@ -2,6 +2,7 @@ package copies
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -117,6 +118,19 @@ func (h *history) read(topic string) targetLedger {
 		}
 	}
 	return found
+}
+
+// awaitStableTarget waits until the coordinator has aborted the transaction of a killed run.
+func (h *history) awaitStableTarget() {
+	h.Await(func() error {
+		ends := h.listOffsets(func(admin *kadm.Client) (kadm.ListedOffsets, error) {
+			return admin.ListEndOffsets(world.Within(10*time.Second), "target")
+		}, "target")
+		if !maps.Equal(ends, h.listStableEnds("target")) {
+			return errors.New("a transaction is open in the target")
+		}
+		return nil
+	})
 }
 
 // updateTarget adds the present records of the target to its ledger.

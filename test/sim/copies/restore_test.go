@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -34,6 +35,15 @@ func (h *history) restore(topic, name string, m moment, flags string) world.Resu
 	}
 }
 
+// isRestored ends the test after a failure, unless the archive has no point for the moment because a node was killed.
+func (h *history) isRestored(result world.Result) bool {
+	if result.Code == exit.Refused && h.hazards["node failure"] && strings.Contains(result.Stderr, "has a gap") {
+		return false
+	}
+	h.Must(result.Err())
+	return true
+}
+
 // findID returns the zero ID for a topic that does not exist.
 func (h *history) findID(topic string) (id kadm.TopicID) {
 	h.Await(func() error {
@@ -51,7 +61,9 @@ func (h *history) restoreSource() {
 		return
 	}
 	m := draw(h, h.moments...)
-	h.Must(h.restore("source", "source", m, draw(h, "--replace", "--replace", "--replace --groups")).Err())
+	if !h.isRestored(h.restore("source", "source", m, draw(h, "--replace", "--replace", "--replace --groups"))) {
+		return
+	}
 	h.source = m.source.clone()
 	h.copies.owed = nil
 	h.hazards["restore"] = true
@@ -86,8 +98,7 @@ func (h *history) restoreTarget() {
 	if len(h.moments) == 0 {
 		return
 	}
-	if m := draw(h, h.moments...); m.target != nil {
-		h.Must(h.restore("target", "target", m, "--replace").Err())
+	if m := draw(h, h.moments...); m.target != nil && h.isRestored(h.restore("target", "target", m, "--replace")) {
 		h.target = maps.Clone(m.target)
 		h.copies.owed = nil
 		h.hazards["restore"] = true
@@ -124,7 +135,9 @@ func (h *history) restoreAsCopy() {
 	if result.Code == exit.Refused && h.hazards["ACLs"] && h.findID(name) == (kadm.TopicID{}) {
 		return
 	}
-	h.Must(result.Err())
+	if !h.isRestored(result) {
+		return
+	}
 	after := h.readRules()
 	for _, principal := range []string{"User:alice", "User:bob", "User:other"} {
 		for _, host := range hosts {
