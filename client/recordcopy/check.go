@@ -48,8 +48,10 @@ func (c *Copy) check() (*Summary, error) {
 		return nil, err
 	}
 	c.plan.holes, c.plan.largest = p.reader.holes, p.largest
-	earlier := c.plan.earlier
-	if earlier.MayLackTombstones || (p.reader.holes > 0 && len(earlier.Producers)+len(c.plan.listWriters()) > 0) {
+	earlier, writers := c.plan.earlier, c.plan.listWriters()
+	wasStale := earlier.MayLackTombstones ||
+		(c.plan.stored == nil && slices.ContainsFunc(writers, func(r *relative) bool { return r.MayLackTombstones }))
+	if wasStale || (p.reader.holes > 0 && len(earlier.Producers)+len(writers) > 0) {
 		if err := c.findStaleKeys(earlier.Producers); err != nil {
 			return nil, err
 		}

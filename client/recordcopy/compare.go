@@ -272,12 +272,7 @@ func (c *Copy) findStaleKeys(producers []int64) error {
 		})
 	}
 	if err == nil && len(live) > 0 {
-		if logs, err = c.Source.listLogs(false); err == nil {
-			err = c.Source.scanCommitted(logs, func(r *logread.Record) error {
-				delete(live, hashKey(r.Key))
-				return nil
-			})
-		}
+		err = c.dropKeysOfSource(live)
 	}
 	var stale keySet
 	for hash, at := range live {
@@ -287,4 +282,32 @@ func (c *Copy) findStaleKeys(producers []int64) error {
 		"tombstones have expired before a run could copy them; write tombstones for them, or copy to a new topic",
 		stale.describe(c.Target.Topic))
 	return err
+}
+
+// dropKeysOfSource removes the keys that the source still has. A tombstone that counts as copied is no such key: a
+// restore has brought it back after a run had found its offset empty.
+func (c *Copy) dropKeysOfSource(keys map[uint64]origin) error {
+	logs, err := c.Source.listLogs(false)
+	if err != nil {
+		return err
+	}
+	for number := range logs {
+		isKept := map[uint64]bool{} // by the last record of each key
+		err = c.Source.scanCommitted(map[int32]span{number: logs[number]}, func(r *logread.Record) (err error) {
+			hash, isDeleted := hashKey(r.Key), false
+			if _, isLive := keys[hash]; !isLive {
+				return nil
+			}
+			if r.Value == nil {
+				isDeleted, err = c.wasCopied(r)
+			}
+			isKept[hash] = !isDeleted
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		maps.DeleteFunc(keys, func(hash uint64, _ origin) bool { return isKept[hash] })
+	}
+	return nil
 }

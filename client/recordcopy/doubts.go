@@ -21,7 +21,8 @@ type place struct {
 type doubts struct {
 	byDigest  map[uint64][]place // in the order of the source
 	relatives map[*relative]bool
-	equals    map[uint64]int // the number of equal records in the target
+	keys      map[uint64]uint64 // the hash of the key, by digest
+	equals    map[uint64]int    // the number of equal records in the target
 }
 
 // computeDigest covers what a copy never changes.
@@ -54,6 +55,10 @@ func (c *Copy) checkDoubts() error {
 	for _, log := range c.plan.targetLogs {
 		isWhole = isWhole && log.First == 0
 	}
+	mayBeCompacted := map[uint64]bool{} // by the hash of the key
+	for _, key := range d.keys {
+		mayBeCompacted[key] = false
+	}
 	if c.Target.mayRead {
 		// A copy is written in a transaction, by a producer whose ID a restore changes.
 		err = c.Target.scanCommitted(c.plan.targetLogs, func(r *logread.Record) error {
@@ -61,6 +66,9 @@ func (c *Copy) checkDoubts() error {
 			digest := computeDigest(&r.Record)
 			if r.Outcome != "" && len(d.byDigest[digest]) > 0 {
 				d.equals[digest]++
+			}
+			if _, isDoubted := mayBeCompacted[hashKey(r.Key)]; isDoubted && r.Outcome != "" {
+				mayBeCompacted[hashKey(r.Key)] = c.limits.mayCompact
 			}
 			return nil
 		})
@@ -73,13 +81,13 @@ func (c *Copy) checkDoubts() error {
 	}
 	var records int64
 	for digest, places := range d.byDigest {
-		if !isWhole || (d.equals[digest] > 0 && !c.accepts(Omitted)) {
+		if !isWhole || mayBeCompacted[d.keys[digest]] || (d.equals[digest] > 0 && !c.accepts(Omitted)) {
 			records += int64(len(places))
 		}
 	}
 	for r := range d.relatives {
 		isOtherSource := r.TargetHash == c.Target.hash() && r.SourceCluster != hashWords(c.Source.clusterID)
-		isUnrelated := isWhole && len(d.equals) == 0 && r.hasOtherTopics && (isOtherSource || !hasTransactions)
+		isUnrelated := records == 0 && len(d.equals) == 0 && r.hasOtherTopics && (isOtherSource || !hasTransactions)
 		if isUnrelated || (records > 0 && c.accepts(Repeated) && !c.accepts(Omitted)) {
 			c.plan.dismissed = append(c.plan.dismissed, r.key)
 		}
@@ -90,7 +98,7 @@ func (c *Copy) checkDoubts() error {
 
 // findDoubts reads the offsets of the run that a relative has covered, unless its records are known.
 func (c *Copy) findDoubts() (*doubts, error) {
-	d := &doubts{map[uint64][]place{}, map[*relative]bool{}, map[uint64]int{}}
+	d := &doubts{map[uint64][]place{}, map[*relative]bool{}, map[uint64]uint64{}, map[uint64]int{}}
 	reader := c.newReader()
 	reader.doubts = d
 	for _, cursor := range reader.cursors {
@@ -114,7 +122,7 @@ func (c *Copy) findDoubts() (*doubts, error) {
 func (d *doubts) add(r *logread.Record, copier *relative) {
 	digest := computeDigest(&r.Record)
 	d.byDigest[digest] = append(d.byDigest[digest], place{r.Partition, r.Offset})
-	d.relatives[copier] = true
+	d.relatives[copier], d.keys[digest] = true, hashKey(r.Key)
 }
 
 // omitEquals moves doubted records to the omitted ones of the plan. Each record of the target stands for only one of
@@ -157,7 +165,7 @@ func (c *Copy) noteDoubts(records int64, hasEquals bool) {
 	omitted := int64(len(c.plan.omitted))
 	c.noteShortfall(Omitted, omitted, "the run leaves out %s, because the target has equal ones",
 		humanize.Count(omitted, "record"))
-	remedy := "it has deleted its oldest records, so that cannot be checked; ask its consumers"
+	remedy := "retention or compaction may have removed them there, so only its consumers can tell"
 	switch {
 	case !c.Target.mayRead:
 		remedy = c.adviseReading().Error()

@@ -235,7 +235,8 @@ func (h *history) checkLastValues(before targetLedger, isAll bool) {
 			other := h.records[h.target[place]]
 			isNewer := other.serial > last.serial
 			if other.isForeign {
-				isNewer = other.at.After(last.at)
+				// A tombstone that has expired leaves no trace.
+				isNewer = other.at.After(last.at) && !(other.isTombstone && h.hazards["compaction"])
 			}
 			// A restore of the source may have removed the newer record on purpose.
 			isRelevant := other.isForeign || slices.Contains(h.source.records, other)

@@ -32,7 +32,8 @@ type position struct {
 }
 
 func (r *record) String() string {
-	return fmt.Sprintf("record %d (key %q, partition %d, offset %d)", r.serial, r.key, r.partition, r.offset)
+	kind := map[bool]string{false: "record", true: "tombstone"}[r.isTombstone]
+	return fmt.Sprintf("%s %d (key %q, partition %d, offset %d)", kind, r.serial, r.key, r.partition, r.offset)
 }
 
 // sourceLedger is the content of the source. A restore replaces it with an earlier one.
