@@ -64,8 +64,8 @@ func (c *Copy) findLaterCovered(keys *keyTable) (later []map[int32]span, err err
 	}
 	for number := range c.Source.detail.Partitions {
 		all := c.plan.earlier.Partitions[number].Covered.plus(span{0, omittedEnds[number]})
-		for _, r := range c.plan.relatives {
-			all = all.union(r.sure[number])
+		for _, r := range c.plan.listWriters() {
+			all = all.union(r.Partitions[number].Covered)
 		}
 		if _, hasKeys := keys.firstOffset[number]; len(all) > 0 && (hasKeys || keys.merges) {
 			covered[number] = all
@@ -109,7 +109,7 @@ func (c *Copy) compareWithCovered(keys *keyTable) error {
 			if r.Key == nil || !keys.hasOlder(hash, origin{r.Partition, r.Offset, r.Timestamp.UnixMilli()}) {
 				return nil
 			}
-			isCopied, err := c.wasCopied(r)
+			isCopied, err := c.mayBeCopiedBefore(r)
 			if isCopied {
 				late.add(hash, r.Partition, r.Offset)
 			}
@@ -128,12 +128,26 @@ func (c *Copy) compareWithCovered(keys *keyTable) error {
 			"would keep a value in each; omit --keep-partitions, and use a partitioner for keys",
 			keys.spread.describe(c.Source.Topic))
 	}
-	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have copied newer records of %s, and %s; %s",
+	c.noteShortfall(c.kindOfReordering(), late.count(), "earlier runs have covered newer records of %s, and %s; %s",
 		late.describe(c.Source.Topic), effect, inOrder)
 	c.noteShortfall(c.kindOfReordering(), keys.reordered.count(), "the source has %s in several partitions, whose "+
 		"timestamps do not rise; the newer records would come first, and %s; %s",
 		keys.reordered.describe(c.Source.Topic), effect, apart)
 	return nil
+}
+
+// mayBeCopiedBefore is like wasCopied, but also true for a doubted record that this run does not copy.
+func (c *Copy) mayBeCopiedBefore(r *logread.Record) (bool, error) {
+	if isCopied, err := c.wasCopied(r); isCopied || err != nil {
+		return isCopied, err
+	}
+	decoded, _ := c.decode(r) // wasCopied has returned the errors
+	isSelected, _ := c.filter.Matches(&r.Record, &decoded, &logread.Undecided{})
+	if isSelected && c.plan.wanted[r.Partition].contains(r.Offset) {
+		return false, nil
+	}
+	copier, _ := c.plan.findCopier(r, &decoded)
+	return slices.Contains(c.plan.listWriters(), copier), nil
 }
 
 // wasCopied reports whether an earlier run has copied a record, whatever its filters were.
