@@ -39,6 +39,9 @@ const (
 // adminToken admits Prometheus to the nodes that have an authorizer or a SASL listener.
 const adminToken = "monitoring"
 
+// adminTokenVariable names the file with the token.
+const adminTokenVariable = "CHRONIKD_ADMIN_TOKEN_FILE"
+
 // nodeSettings make the nodes small, and their periodic work frequent.
 var nodeSettings = []string{
 	"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
@@ -92,7 +95,7 @@ func newCluster(ctx context.Context, bin, dir string) (*cluster, error) {
 	// The commands get the token from the environment. A node without one ignores it.
 	tokenFile := filepath.Join(dir, "admin-token")
 	err = errors.Join(os.WriteFile(tokenFile, []byte(adminToken), 0o600),
-		os.Setenv("CHRONIKD_ADMIN_TOKEN_FILE", tokenFile))
+		os.Setenv(adminTokenVariable, tokenFile))
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,9 @@ func (c *cluster) tierTopic(ctx context.Context, name string) error {
 
 // withoutArchive returns the settings with which the tiered node drops its archive on purpose.
 func withoutArchive(label string) []string {
-	return append([]string{"chronik.accept.dropping=backup:" + label}, node.SmallFiles...)
+	return append([]string{
+		"chronik.accept.dropping=backup:" + label, "chronik.admin.token.file=" + os.Getenv(adminTokenVariable),
+	}, node.SmallFiles...)
 }
 
 // restartTiered kills the tiered node, makes a change, and starts the node again.
